@@ -7,37 +7,68 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
 @default:
     just --list --unsorted
 
-# Check everything as CI does and change nothing; the tests run last, so their summary ends it
-verify: check-fmt check-docs deny clippy rustdoc doctest nextest
+# Run all checks of CI without changing files, and the tests last
+verify: check-fmt check-docs deny clippy rustdoc doctest install nextest
 
-# Format, and apply what clippy can mend by itself
+# Format, and apply the automatic fixes of clippy
 fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --locked --fix --allow-dirty --allow-staged
 
-# Run the tests, or those that ARGS select: `just test -p dgate-core retry`
+# Run all tests, or the tests that ARGS select: `just test -p dgate-core retry`
 test *ARGS:
     cargo nextest run --locked {{ if ARGS == "" { "--workspace" } else { ARGS } }}
 
-# Build the optimised binary, target/release/dgate
+# Build the optimized binary, target/release/dgate
 build:
     cargo build --release --locked -p dgate
 
-# Run the benchmarks of the packages; docs/performance.md says how the gateway as a whole is measured
+# Run three local nodes until Ctrl-C, with their files in DIR: proxies on 8081 to 8083, Admin APIs on 9081 to 9083
+cluster DIR="target/cluster":
+    #!/usr/bin/env bash
+    set -euo pipefail
+    dgate=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/debug/dgate}
+    [ -n "${DGATE_BIN:-}" ] || cargo build --locked -p dgate --bin dgate
+    dir={{ quote(DIR) }}
+    umask 077
+    mkdir -p "$dir"
+    secret=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
+    trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
+    for id in 1 2 3; do
+        join="seeds: [127.0.0.1:9091]"
+        [ $id != 1 ] || join="bootstrap: true"
+        cat >"$dir/node$id.yaml" <<END
+    version: 1
+    node: { id: $id }
+    storage: { path: node$id }
+    proxy: { listen: 127.0.0.1:808$id }
+    admin: { listen: 127.0.0.1:908$id }
+    cluster: { listen: 127.0.0.1:909$id, secret: "$secret", $join }
+    END
+        "$dgate" serve -c "$dir/node$id.yaml" &
+        echo "node $id: process $!, proxy http://127.0.0.1:808$id, Admin API http://127.0.0.1:908$id"
+    done
+    wait
+
+# Build the packages in target/dist: a tarball, a .deb, the files of a container image, and checksums
+dist: build
+    dgate/dist/pack target/release/dgate target/dist
+
+# Run the benchmarks of the packages; docs/performance.md describes how to measure the whole gateway
 bench *ARGS:
     cargo bench --workspace --locked {{ ARGS }}
 
-# Build the book into docs/book, and the API documentation into target/doc
+# Build the manual in docs/book, and the API documentation in target/doc
 docs: rustdoc
     @if command -v mdbook >/dev/null; then mdbook build docs; \
     else echo "the book is not built: mdbook is not installed (cargo install mdbook --locked)"; fi
 
-# Formatting
+# Check the formatting
 [group('verify')]
 check-fmt:
     cargo fmt --all --check
 
-# Every relative link in the docs leads to a file, and every page stands in the summary
+# Check that relative links in the docs lead to files, and that the summary lists every page
 [group('verify')]
 check-docs:
     #!/usr/bin/env bash
@@ -45,11 +76,11 @@ check-docs:
     wrong=0
     say() { echo "$1" >&2; wrong=1; }
     for page in *.md docs/*.md docs/plugins/*.md plugins/*/README.md; do
-        # Code blocks and spans are no links.
+        # Ignores code blocks and spans.
         links=$(sed -e '/^ *```/,/^ *```/d' -e 's/`[^`]*`//g' "$page" | grep -oE '\]\([^) ]+' | cut -c3- || true)
         for link in $links; do
             case $link in http://* | https://* | mailto:* | '#'*) continue ;; esac
-            [ -e "$(dirname "$page")/${link%%#*}" ] || say "$page: the link $link leads nowhere"
+            [ -e "$(dirname "$page")/${link%%#*}" ] || say "$page: broken link $link"
         done
     done
     for page in docs/*.md docs/plugins/*.md; do
@@ -58,28 +89,34 @@ check-docs:
     done
     exit $wrong
 
-# Licenses, bans and sources of the dependencies, if cargo-deny is there
+# Check licenses, bans and sources of the dependencies if cargo-deny is installed
 [group('verify')]
 deny:
     @if command -v cargo-deny >/dev/null; then cargo deny --locked check licenses bans sources; \
     else echo "SKIPPED: dependencies are not checked against deny.toml: cargo-deny is not installed"; fi
 
-# Lints, warnings as errors
+# Run clippy with warnings as errors
 [group('verify')]
 clippy:
     cargo clippy --workspace --all-targets --locked -- -D warnings
 
-# The API documentation builds without a warning
+# Build the API documentation with warnings as errors
 [group('verify')]
 rustdoc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 
-# The examples in the documentation run
+# Run the examples in the API documentation
 [group('verify')]
 doctest:
     cargo test --doc --workspace --locked
 
-# All tests, under the limits of CI
+# Test the tarball, the .deb, `cargo install` and the program in the README with an unoptimized build
+[group('verify')]
+install:
+    cargo build --locked -p dgate --bin dgate
+    dgate/dist/test target/debug/dgate
+
+# Run all tests with the limits of CI
 [group('verify')]
 nextest:
     cargo build --locked -p dgate --bin dgate

@@ -4,11 +4,12 @@ use proc_macro::TokenStream;
 use proc_macro_crate::{FoundCrate, crate_name};
 use proc_macro2::{Span, TokenStream as Tokens};
 use quote::{ToTokens, format_ident, quote};
+use syn::parse::{ParseStream, Parser};
 use syn::{
     Error, Expr, ExprLit, FnArg, ImplItem, ImplItemFn, Item, Lit, ReturnType, Signature, Type,
 };
 
-/// The five hooks, as methods of `Plugin`.
+/// The hooks of the `Plugin` trait.
 const HOOKS: [&str; 5] = [
     "fetch_upstream",
     "request_handler",
@@ -17,8 +18,10 @@ const HOOKS: [&str; 5] = [
     "error_handler",
 ];
 
-/// Over `impl Plugin for …`: fills `Plugin::HOOKS` from the hooks that the block implements. What rustc would say
-/// only in a roundabout way is an error here; it checks everything else.
+/// Put this attribute on `impl Plugin for …`. It sets `Plugin::HOOKS` from the hooks in the block. It reports errors
+/// for which the message of rustc would be hard to understand; rustc checks everything else.
+///
+/// If another crate re-exports DGate for you, name the path: `#[plugin(crate = acme::dgate)]`.
 #[proc_macro_attribute]
 pub fn plugin(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(arguments.into(), item.into())
@@ -27,11 +30,8 @@ pub fn plugin(arguments: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    if !arguments.is_empty() {
-        let detail = "#[plugin] takes no arguments: the name is `const NAME`";
-        return Err(Error::new_spanned(arguments, detail));
-    }
-    const PLACE: &str = "#[plugin] goes over `impl Plugin for …`";
+    let given = crate_argument(arguments)?;
+    const PLACE: &str = "#[plugin] must be placed on `impl Plugin for …`";
     let mut block = match syn::parse2(item)? {
         Item::Impl(block) => block,
         other => return Err(Error::new_spanned(other, PLACE)),
@@ -64,7 +64,7 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
         wrong.add(&block.self_ty, &detail);
     }
     wrong.none()?;
-    let core = core_path()?;
+    let core = given.map_or_else(core_path, Ok)?;
     let constants = hooks
         .iter()
         .map(|hook| format_ident!("{}", hook.sig.ident.to_string().to_uppercase()))
@@ -76,6 +76,23 @@ fn expand(arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     Ok(quote!(#block))
 }
 
+/// The path in `crate = PATH`.
+fn crate_argument(arguments: Tokens) -> syn::Result<Option<Tokens>> {
+    if arguments.is_empty() {
+        return Ok(None);
+    }
+    let parser = |input: ParseStream<'_>| {
+        input.parse::<syn::Token![crate]>()?;
+        input.parse::<syn::Token![=]>()?;
+        syn::Path::parse_mod_style(input)
+    };
+    let detail = "#[plugin] takes only `crate = PATH`: `const NAME` sets the name";
+    match parser.parse2(arguments.clone()) {
+        Ok(path) => Ok(Some(path.into_token_stream())),
+        Err(_) => Err(Error::new_spanned(arguments, detail)),
+    }
+}
+
 fn hook(item: &ImplItem) -> Option<&ImplItemFn> {
     match item {
         ImplItem::Fn(method) if HOOKS.iter().any(|hook| method.sig.ident == hook) => Some(method),
@@ -83,7 +100,7 @@ fn hook(item: &ImplItem) -> Option<&ImplItemFn> {
     }
 }
 
-/// All that is wrong with a block, told at once.
+/// All errors in a block, which are reported together.
 #[derive(Default)]
 struct Wrong(Option<Error>);
 
@@ -103,7 +120,7 @@ impl Wrong {
     fn look_at(&mut self, item: &ImplItem) {
         match item {
             ImplItem::Const(constant) if constant.ident == "HOOKS" => {
-                self.add(constant, "HOOKS is written by #[plugin]: remove this line");
+                self.add(constant, "#[plugin] sets HOOKS: remove this line");
             }
             ImplItem::Const(constant) if constant.ident == "NAME" => {
                 if let Expr::Lit(ExprLit {
@@ -112,7 +129,7 @@ impl Wrong {
                 }) = &constant.expr
                     && !is_name(&name.value())
                 {
-                    self.add(name, "a plugin's name is lower-case letters, digits and dashes, such as `my-plugin`");
+                    self.add(name, "the name of a plugin may have lower-case letters, digits and dashes, such as `my-plugin`");
                 }
             }
             ImplItem::Fn(method)
@@ -153,24 +170,24 @@ impl Wrong {
     }
 }
 
-/// Names of resources and plugins, in configurations.
+/// Names of resources and plugins in configurations.
 fn is_name(name: &str) -> bool {
     let inside = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     name.bytes().all(inside) && !name.is_empty() && !name.starts_with('-') && !name.ends_with('-')
 }
 
-/// Whether a method's name is a known one, but in camel case as modules have it, or in the wrong number, or with a letter
+/// Whether a method name is a misspelt hook: in camel case as in modules, in singular or plural, or with one letter
 /// missing, doubled or changed.
 fn is_slip(name: &str, known: &str) -> bool {
     let plain = |text: &str| text.replace('_', "").to_ascii_lowercase();
     name != known && (plain(name) == plain(known) || strsim::damerau_levenshtein(name, known) <= 2)
 }
 
-/// `dgate_core` or `dgate`, under whatever name the calling crate depends on it.
+/// The path `dgate_core` or `dgate`, under the name that the calling crate uses for the dependency.
 fn core_path() -> syn::Result<Tokens> {
     for package in ["dgate-core", "dgate"] {
         match crate_name(package) {
-            // Inside the package itself, and in its doc tests, the name of the library works as well.
+            // Inside the package itself and in its doc tests, the name of the library is valid too.
             Ok(FoundCrate::Itself) => {
                 let name = format_ident!("{}", package.replace('-', "_"));
                 return Ok(quote!(::#name));
@@ -184,6 +201,6 @@ fn core_path() -> syn::Result<Tokens> {
     }
     Err(Error::new(
         Span::call_site(),
-        "#[plugin] needs `dgate` or `dgate-core` among the dependencies",
+        "#[plugin] needs `dgate` or `dgate-core` in the dependencies, or its path: #[plugin(crate = acme::dgate)]",
     ))
 }

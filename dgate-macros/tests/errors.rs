@@ -1,8 +1,8 @@
-//! What `#[plugin]` says to whoever writes a plugin wrongly, as rustc shows it: a golden file for each program in
-//! `errors/`. `TRYBUILD=overwrite cargo test -p dgate-macros` writes them anew.
+//! Tests of the compile errors of `#[plugin]`, with a golden file for each program in `errors/`. Update them with
+//! `TRYBUILD=overwrite cargo test -p dgate-macros`.
 
 #[test]
-fn wrong_plugins_are_told_what_is_wrong() {
+fn reports_errors_in_plugins() {
     let programs = trybuild::TestCases::new();
     programs.compile_fail("tests/errors/*.rs");
     programs.pass("tests/right/*.rs");

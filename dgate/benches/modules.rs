@@ -1,7 +1,7 @@
-//! What a module costs a request, without sockets: the call of a hook, its bridge to headers and bodies, a slot of
-//! its own, and a revision that replaces a module.
+//! The cost per request of a module, without sockets: calling a hook, accessing headers and bodies, creating a slot,
+//! and a revision that replaces a module.
 //!
-//! `cargo bench -p dgate --bench modules`; a name after `--` picks some.
+//! Run it with `cargo bench -p dgate --bench modules`; a name after `--` selects benchmarks.
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use dgate::control::{ChangeSet, Options};
@@ -15,7 +15,7 @@ use std::hint::black_box;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// As a small client sends it.
+/// A request as a small client sends it.
 fn request(body: impl Into<Body>) -> Request {
     http::Request::post("/bench?x=1")
         .header("host", "bench.test")
@@ -45,7 +45,7 @@ fn runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// 100 items, about 2 KiB.
+/// A list of 100 items, about 2 KiB.
 fn items() -> String {
     let items: Vec<_> = (0..100)
         .map(|id| format!("{{\"id\":{id},\"v\":{}}}", id * 7919 % 1000))
@@ -53,7 +53,7 @@ fn items() -> String {
     format!("{{\"items\":[{}]}}", items.join(","))
 }
 
-/// Request modifiers, called as a layer calls them; a request and an exchange are made for each.
+/// Request modifiers, called in the same way as by a layer. Each iteration creates a request and an exchange.
 fn modifiers(c: &mut Criterion) {
     let rt = runtime();
     c.bench_function("request and exchange alone", |b| {
@@ -85,7 +85,7 @@ fn modifiers(c: &mut Criterion) {
     }
 }
 
-/// Request handlers with the body of their answer.
+/// Request handlers, including the body of the response.
 fn handlers(c: &mut Criterion) {
     let rt = runtime();
     let text = items();
@@ -139,7 +139,7 @@ fn handlers(c: &mut Criterion) {
 
 const HELLO: &str = "export const requestHandler = () => 'hello';";
 
-/// Engines, and revisions of a gateway.
+/// Creation of engines, and revisions of a gateway.
 fn slots(c: &mut Criterion) {
     let rt = runtime();
     let mut fresh = module(HELLO);

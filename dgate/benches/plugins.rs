@@ -1,7 +1,8 @@
-//! What each plugin of the binary costs a request that it lets through, or answers: the whole stack of one plugin over
-//! a service that does nothing. `docs/performance.md` has the figures, less those of the stack without a plugin.
+//! The cost per request of each plugin of the binary, for a request that it passes or answers. Measures the whole stack
+//! of one plugin and a service that does nothing. `docs/performance.md` has the results minus those of the stack
+//! without a plugin.
 //!
-//! `cargo bench -p dgate --bench plugins`; a name after `--` picks some.
+//! Run it with `cargo bench -p dgate --bench plugins`; a name after `--` selects benchmarks.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use dgate::consumer::{BasicCredential, Consumer, Consumers, Credential};
@@ -21,7 +22,7 @@ fn runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// Answers with a small body.
+/// Responds with a small body.
 #[derive(Clone)]
 struct End;
 
@@ -45,8 +46,7 @@ impl tower_service::Service<Request> for End {
     }
 }
 
-/// A route of a namespace with a thousand consumers, each with a key and a password; it has some plugin that looks for
-/// them.
+/// A route in a namespace with a thousand consumers, each with a key and a password.
 static ROUTE: LazyLock<Arc<RouteInfo>> = LazyLock::new(|| {
     let consumer = |n| {
         let password = BasicCredential::hashed(format!("user-{n}"), HASH);
@@ -61,11 +61,11 @@ static ROUTE: LazyLock<Arc<RouteInfo>> = LazyLock::new(|| {
     Arc::new(info)
 });
 
-/// Of `correct horse`.
+/// The hash of `correct horse`.
 const HASH: &str = "$argon2id$v=19$m=8192,t=2,p=1$MDEyMzQ1Njc4OWFiY2RlZg$O8OCkAvhpQhmReVkNUjdbJd0jPyUmAqlZerzPg8/0Ps";
 
-/// As a small client sends it through a gateway: with a method, or with credentials in a `header`, the `query` or as a
-/// `password`.
+/// A request as a small client sends it through a gateway. `method` is a method, or the place of the credentials:
+/// `header`, `query` or `password`.
 fn request(method: &str) -> Request {
     let body = match method {
         "POST" => Body::from(r#"{"id":7,"name":"ann"}"#),
@@ -198,7 +198,7 @@ fn plugins(c: &mut Criterion) {
     ];
     let mut measure = |name: &str, stack: Pipeline, method: &str| {
         c.bench_function(name, |b| {
-            // A refusal is an answer too.
+            // A rejection also counts as a result.
             b.iter(|| rt.block_on(stack.answer(request(method))).is_ok());
         });
     };

@@ -1,6 +1,6 @@
-//! What the store on disk costs: a durable write alone and with others, a batch, a read. Run by `just bench`.
+//! The cost of the store on disk: a single durable write, concurrent ones, a batch, and a read. `just bench` runs it.
 //!
-//! The disk decides: run it where the storage will be, by `TMPDIR`.
+//! The results depend on the disk. Set `TMPDIR` to the disk of the storage.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dgate::store::{Batch, SledStore, Store};
@@ -17,7 +17,7 @@ fn store(c: &mut Criterion) {
     let batch = |size: usize| {
         let mut batch = Batch::new();
         for _ in 0..size {
-            // Within 10 000 keys, so that the store does not grow with the time it is measured.
+            // Uses only 10,000 keys, so that the store does not grow during the benchmark.
             let key = next.fetch_add(1, Ordering::Relaxed) % 10_000;
             batch.put(key.to_be_bytes(), VALUE);
         }

@@ -1,7 +1,7 @@
-//! DGate: a function-native API gateway, and the framework it is built from.
+//! DGate: a function-native API gateway, as a library.
 //!
-//! `dgate-core` is what a request meets: it is re-exported whole. This package is what surrounds it: resources,
-//! configuration, the router, the one write path, listeners, the Admin API and the command line.
+//! This crate has resources, configuration, router, listeners, Admin API and command line. It also re-exports
+//! `dgate-core`, which has layers, hooks and the upstream client.
 //!
 //! ```no_run
 //! use dgate::DGate;
@@ -12,16 +12,19 @@
 //! }
 //! ```
 //!
-//! | floor | modules | subject |
+//! | Floor | Modules | Subject |
 //! | --- | --- | --- |
-//! | 5 | [`resource`] [`config`] | what is declared |
+//! | 5 | [`resource`] [`config`] | resource types and the configuration file |
 //! | 6 | `js` | modules in TypeScript and JavaScript |
-//! | 7 | [`snapshot`] | what is compiled and live |
-//! | 8 | [`control`] [`store`] | the only way to change anything; where it is kept |
-//! | 9 | `gateway` [`server`] [`admin`] | what answers; listeners and workers; the Admin API |
-//! | 10 | `cli` | the command line |
+//! | 7 | [`snapshot`] | the compiled configuration, with the router |
+//! | 8, 9 | [`store`], [`control`] | the storage and the control plane |
+//! | 10 | [`server`] | listeners and connections |
+//! | 11 | `gateway` | the service [`DGate`] |
+//! | 12 | [`admin`] | the Admin API |
+//! | 13 | `start` | the [`Builder`], reloads and signals |
+//! | 14 | `cli` | the command line |
 
-// The pieces are cut for the binary: a smaller build leaves some of them over.
+// The code is divided for the binary, so smaller builds do not use all of it.
 #![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports, unused_mut))]
 
 pub use dgate_core::*;
@@ -35,6 +38,7 @@ pub mod js;
 pub mod snapshot;
 
 pub mod control;
+mod ledger;
 pub mod store;
 
 #[cfg(feature = "admin")]
@@ -43,14 +47,18 @@ pub mod server;
 
 #[cfg(feature = "cli")]
 pub mod cli;
+#[cfg(feature = "cluster")]
+mod cluster;
 
 mod gateway;
 #[cfg(feature = "plugins")]
 mod plugins;
+mod start;
 
 #[cfg(feature = "admin")]
 pub use admin::Admin;
-pub use gateway::{Builder, DGate, Settings, StartError};
+pub use gateway::{DGate, Settings, StartError};
+pub use start::Builder;
 
-/// What `build` and `serve` give back; its error prints one line for each thing that is wrong.
+/// The result of `build`, `serve` and `run`. Its error prints one line for each problem.
 pub type Result<T, E = StartError> = std::result::Result<T, E>;

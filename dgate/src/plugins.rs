@@ -1,4 +1,4 @@
-//! The native plugins of the default binary: registration is visible code.
+//! Registers the native plugins of the default binary.
 
 use dgate_core::Registry;
 use dgate_plugin_acl::Acl;
@@ -17,26 +17,26 @@ use dgate_plugin_request_timeout::RequestTimeoutLayer;
 use dgate_plugin_request_transform::RequestTransform;
 use dgate_plugin_response_transform::ResponseTransform;
 
-/// Adds them all.
+/// Registers all of them.
 pub(crate) fn register(registry: &mut Registry) {
     registry
         .add::<RequestId>()
-        // Who may come in.
+        // Access control.
         .add::<IpRestriction>()
         .add::<KeyAuth>()
         .add::<BasicAuth>()
         .add::<Jwt>()
         .add::<Acl>()
         .add::<CorsLayer>()
-        // How much.
+        // Limits.
         .add::<RateLimitLayer>()
         .add::<ConcurrencyLimitLayer>()
         .add::<RequestSizeLimit>()
         .add::<RequestTimeoutLayer>()
-        // What is sent on, and what comes back.
+        // Changes to requests and responses.
         .add::<RequestTransform>()
         .add::<ResponseTransform>()
-        // What is answered here.
+        // Responses without an upstream.
         .add::<Redirect>()
         .add::<Mock>();
 }

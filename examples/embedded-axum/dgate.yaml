@@ -1,4 +1,4 @@
-# The gateway's part of the example. `${UPSTREAM:-…}` is the variable, or what follows if it is not set.
+# The routes of the gateway. `${UPSTREAM:-…}` is the environment variable, with a default.
 version: 1
 resources:
   namespaces:
@@ -6,6 +6,7 @@ resources:
   services:
     - name: backend
       urls: ["${UPSTREAM:-http://127.0.0.1:9000}"]
+      preserve_host: true # web applications compare `Host` with `Origin`
   routes:
     - name: api
       paths: ["/api/**"]

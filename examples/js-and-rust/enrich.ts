@@ -1,4 +1,4 @@
-// What the plugin of main.rs and this module tell each other is in `ctx.state`.
+// This module and the plugin in main.rs exchange data through `ctx.state`.
 
 interface Order {
   id: string;

@@ -1,8 +1,8 @@
-# Where the plugin of src/main.rs is used. `${UPSTREAM}` is put in by the program.
+# Uses the plugin from src/main.rs, which also sets `${UPSTREAM}`.
 version: 1
 resources:
   namespaces: [{ name: default }]
-  services: [{ name: backend, urls: ["${UPSTREAM}"] }]
+  services: [{ name: backend, urls: ["${UPSTREAM}"], preserve_host: true }]
   routes:
     - name: all
       paths: ["/**"]

@@ -1,5 +1,4 @@
-# What the example server serves. `${UPSTREAM}` is put in by src/main.rs; to check the file by itself:
-# UPSTREAM=http://127.0.0.1:9000 dgate check … (it knows no plugin `greeting`, which is the example's own).
+# The configuration of the example. src/main.rs sets `${UPSTREAM}` and has the plugin `greeting`.
 version: 1
 proxy:
   via: example
@@ -25,6 +24,7 @@ resources:
     - namespace: shop
       name: catalogue # three of four requests go to the first endpoint
       urls: [{ url: "${UPSTREAM}/blue", weight: 3 }, { url: "${UPSTREAM}/green", weight: 1 }]
+      preserve_host: true # web applications compare `Host` with `Origin`
       hide_dgate_headers: true
   routes:
     - { name: everything, paths: ["/**"], service: echo }
@@ -32,7 +32,7 @@ resources:
     - { name: api, paths: ["/api/**"], service: echo, strip_path: true, max_body: 4KiB }
     - { name: beta, paths: ["/api/**"], headers: { X-Beta: /^(1|true)$/ }, service: echo, tags: [beta] }
     - { name: down, paths: [/down], service: down }
-    - name: greeting # no service: the plugin answers
+    - name: greeting # no service: the plugin responds
       paths: ["/hello/{name}"]
       plugins: [{ name: greeting, config: { words: Good day } }]
     - { namespace: shop, name: items, paths: ["/items/{sku}"], service: catalogue }

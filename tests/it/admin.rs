@@ -1,11 +1,12 @@
-//! The Admin API over its socket: single resources, lists, conditions, refusals; bundles and
-//! revisions in files of their own.
+//! Tests of the Admin API over its socket: single resources, lists, conditions and rejected requests. Bundles and
+//! revisions have their own files.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 mod auth;
 mod bundles;
 mod openapi;
+mod pages;
 mod revisions;
 mod stats;
 
@@ -57,7 +58,7 @@ fn names(answer: &Reply) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_was_read_can_be_written_back_and_changes_nothing() {
+async fn writing_back_a_read_resource_changes_nothing() {
     let gateway = gateway();
     for path in [SVC, ALL, "/api/v1/namespace/default"] {
         let stored = gateway.admin("GET", path, None).await;
@@ -80,7 +81,7 @@ async fn what_was_read_can_be_written_back_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn writers_at_the_same_time_each_make_a_revision() {
+async fn concurrent_writers_each_create_a_revision() {
     let gateway = gateway();
     let admin = gateway.admin_addr();
     let writing: Vec<_> = (0..20)
@@ -105,7 +106,7 @@ async fn writers_at_the_same_time_each_make_a_revision() {
 }
 
 #[tokio::test]
-async fn a_resource_is_created_read_replaced_patched_and_deleted() {
+async fn resources_can_be_created_read_replaced_patched_and_deleted() {
     let gateway = gateway();
     let path = "/api/v1/service/default/other";
     let call = async |method: &str, body: Option<Value>| gateway.admin(method, path, body).await;
@@ -153,7 +154,7 @@ async fn a_resource_is_created_read_replaced_patched_and_deleted() {
 }
 
 #[tokio::test]
-async fn conditions_are_compared_with_the_revision_of_the_resource() {
+async fn conditions_refer_to_the_revision_of_the_resource() {
     let gateway = gateway();
     let ask = async |method: &str, header: (&str, &str)| {
         let body = (method != "DELETE").then(|| json!({"urls": ["http://a"]}));
@@ -206,7 +207,7 @@ async fn conditions_are_compared_with_the_revision_of_the_resource() {
 }
 
 #[tokio::test]
-async fn a_path_that_cannot_be_read_is_a_problem() {
+async fn rejects_unreadable_paths() {
     let gateway = gateway();
     for path in [
         "%ff",
@@ -221,7 +222,7 @@ async fn a_path_that_cannot_be_read_is_a_problem() {
 }
 
 #[tokio::test]
-async fn a_document_has_one_address() {
+async fn documents_have_one_address() {
     let gateway = gateway();
     gateway.apply(json!({"collections": [{"name": "c"}]})).await;
     let at = |path: &str| format!("/api/v1/document/default/{path}");
@@ -266,7 +267,7 @@ async fn times_are_utc_and_ttls_of_a_millisecond_or_more() {
 }
 
 #[tokio::test]
-async fn an_integer_beyond_64_bits_is_refused_and_not_rounded() {
+async fn rejects_integers_above_64_bits() {
     let gateway = gateway();
     gateway.apply(json!({"collections": [{"name": "c"}]})).await;
     let path = "/api/v1/document/default/c/a";
@@ -294,7 +295,7 @@ async fn an_integer_beyond_64_bits_is_refused_and_not_rounded() {
 }
 
 #[tokio::test]
-async fn errors_are_told_as_far_as_one_can_read_them() {
+async fn limits_the_number_and_length_of_errors() {
     let gateway = gateway();
     let schema = json!({"items": {"type": "string"}, "contains": {"enum": ["x"]}});
     gateway
@@ -322,7 +323,7 @@ async fn errors_are_told_as_far_as_one_can_read_them() {
 }
 
 #[tokio::test]
-async fn what_may_be_a_password_is_not_repeated() {
+async fn errors_do_not_repeat_possible_passwords() {
     let gateway = gateway();
     for url in [
         "http://u:zqx@a",
@@ -343,7 +344,7 @@ async fn what_may_be_a_password_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn if_match_star_means_any_that_exists() {
+async fn if_match_star_matches_existing_resources() {
     let gateway = gateway();
     let star = [("If-Match", "*")];
     let body = || Some(json!({"urls": ["http://a"]}));
@@ -398,7 +399,7 @@ async fn lists_are_paged_and_filtered() {
 }
 
 #[tokio::test]
-async fn lists_page_through_names_that_sort_before_the_slash() {
+async fn pages_include_names_that_sort_before_the_slash() {
     let gateway = gateway();
     for namespace in ["a", "a-b"] {
         let domain =
@@ -408,7 +409,7 @@ async fn lists_page_through_names_that_sort_before_the_slash() {
             .await;
     }
     let (mut seen, mut query) = (Vec::new(), "?limit=1".to_owned());
-    // More pages than there are domains would be some of them twice.
+    // Requests more pages than there are domains, to detect repeated items.
     for _ in 0..4 {
         let path = format!("/api/v1/domain{query}");
         let page = gateway.admin("GET", &path, None).await.json();
@@ -426,7 +427,7 @@ async fn lists_page_through_names_that_sort_before_the_slash() {
 }
 
 #[tokio::test]
-async fn a_protocol_that_its_urls_cannot_speak_is_refused() {
+async fn rejects_protocols_that_do_not_match_the_urls() {
     let gateway = gateway();
     for (protocol, url) in [("http2", "http://a"), ("h2c", "https://a")] {
         let body = json!({"urls": [url], "protocol": protocol});
@@ -436,19 +437,19 @@ async fn a_protocol_that_its_urls_cannot_speak_is_refused() {
 }
 
 #[tokio::test]
-async fn a_parameter_as_other_routers_write_it_is_a_warning() {
+async fn warns_about_parameters_in_other_syntaxes() {
     let gateway = gateway();
     let route = json!({"paths": ["/hello/:name", "/v1/a:b/:8080"], "service": "svc"});
     let path = "/api/v1/route/default/colon";
     let put = gateway.admin("PUT", path, Some(route)).await;
     assert_eq!(put.status, 201, "{}", put.text());
-    let detail = "`:name` in a path is just this text: did you mean `{name}`?";
+    let detail = "`:name` in a path is matched literally: did you mean `{name}`?";
     let warning = json!({"kind": "route", "key": "default/colon", "detail": detail});
     assert_eq!(put.json()["warnings"], json!([warning]));
 }
 
 #[tokio::test]
-async fn a_port_that_is_none_is_refused() {
+async fn rejects_invalid_ports_in_urls() {
     let gateway = gateway();
     for url in [
         "http://127.0.0.1:99999",
@@ -469,7 +470,7 @@ async fn a_port_that_is_none_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_referred_to_stays_unless_its_namespace_goes_as_a_whole() {
+async fn referenced_resources_are_deleted_only_with_their_namespace() {
     let gateway = gateway();
     let refused = gateway.admin("DELETE", SVC, None).await;
     let referrers = problem(&refused, 409, "referenced")["referrers"].clone();
@@ -495,7 +496,7 @@ async fn what_is_referred_to_stays_unless_its_namespace_goes_as_a_whole() {
 }
 
 #[tokio::test]
-async fn what_is_no_call_is_a_problem_too() {
+async fn unknown_endpoints_return_problem_documents() {
     let gateway = gateway();
     for (method, path, status, code) in [
         ("GET", "/api/v1/sevrice", 404, "not_found"),
@@ -517,7 +518,7 @@ async fn what_is_no_call_is_a_problem_too() {
 }
 
 #[tokio::test]
-async fn web_pages_are_refused() {
+async fn rejects_requests_of_web_pages() {
     let gateway = gateway();
     let with_origin = [("Origin", "http://evil.test")];
     let answer = call(
@@ -553,7 +554,7 @@ async fn web_pages_are_refused() {
 }
 
 #[tokio::test]
-async fn a_large_body_is_a_413_and_watch_only_takes_no_writes() {
+async fn rejects_large_bodies_and_writes_with_watch_only() {
     let bundle = proxy_to("http://127.0.0.1:9");
     let process = Process::start(
         json!({"admin": {"watch_only": true, "max_body": "1KiB"}, "resources": bundle}),
@@ -571,7 +572,7 @@ async fn a_large_body_is_a_413_and_watch_only_takes_no_writes() {
     let refused = call(admin, "POST", apply, &[], Some(other.clone())).await;
     problem(&refused, 403, "watch_only");
     assert_eq!(refused.header("x-dgate-revision"), Some("1"));
-    // To look what a bundle would change is no write.
+    // A dry run is not a write.
     let dry = format!("{apply}?dry_run=true");
     let looked = call(admin, "POST", &dry, &[], Some(other)).await;
     assert_eq!(looked.status, 200, "{}", looked.text());

@@ -1,5 +1,5 @@
-//! Malformed and ambiguous requests: refused with 400 or 501, or re-framed to the one meaning that
-//! RFC 9112 gives them. Nothing of what is refused reaches an upstream.
+//! Tests with malformed and ambiguous requests. They are rejected with 400 or 501, or framed again according to RFC
+//! 9112. Rejected requests never reach an upstream.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -15,7 +15,7 @@ use serde_json::json;
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const LAST: &str = "GET /last HTTP/1.1\r\nHost: h\r\n\r\n";
 
-/// An upstream that answers one head after the other and keeps every byte.
+/// An upstream that responds to each request head and records all bytes.
 fn witness() -> (RawUpstream, TestGateway) {
     let upstream = RawUpstream::start(|mut conn| async move {
         loop {
@@ -33,7 +33,7 @@ fn received(upstream: &RawUpstream) -> String {
     String::from_utf8_lossy(&all.collect::<Vec<_>>()).into_owned()
 }
 
-/// Sends each, expects a refusal, and then that of all of them nothing came through.
+/// Expects a rejection of each request, and that the upstream has received none of them.
 async fn refused(requests: &[(&str, Vec<u8>)]) {
     let (upstream, gateway) = witness();
     let mut wrong = Vec::new();
@@ -51,7 +51,7 @@ async fn refused(requests: &[(&str, Vec<u8>)]) {
             wrong.push(format!("{name}: {status}, problem {problem}"));
         }
     }
-    // What was on its way would have come before this one.
+    // An earlier forwarded request would arrive before this one.
     assert_eq!(ask(gateway.addr(), LAST).await.status, 200);
     let received = received(&upstream);
     assert!(
@@ -65,7 +65,7 @@ fn named(name: &'static str, request: impl Into<Vec<u8>>) -> (&'static str, Vec<
     (name, request.into())
 }
 
-/// A POST with these header lines and this rest.
+/// A POST request with these header lines and this rest.
 fn post(name: &'static str, lines: &str, rest: &str) -> (&'static str, Vec<u8>) {
     named(
         name,
@@ -74,7 +74,7 @@ fn post(name: &'static str, lines: &str, rest: &str) -> (&'static str, Vec<u8>) 
 }
 
 #[tokio::test]
-async fn conflicting_framing_is_refused() {
+async fn rejects_conflicting_framing() {
     refused(&[
         post("two lengths", "Content-Length: 5\r\nContent-Length: 6\r\n", "hello!"),
         post("two lengths in a list", "Content-Length: 5, 6\r\n", "hello!"),
@@ -106,7 +106,7 @@ async fn conflicting_framing_is_refused() {
 }
 
 #[tokio::test]
-async fn malformed_heads_are_refused() {
+async fn rejects_malformed_heads() {
     let mut latin = b"GET /bad HTTP/1.1\r\nHost: h\r\nX-N\xe4me: v\r\n\r\n".to_vec();
     refused(&[
         post("folded line", "X-Fold: a\r\n b\r\n", ""),
@@ -163,7 +163,7 @@ async fn malformed_heads_are_refused() {
         ),
         named("no method", " /bad HTTP/1.1\r\nHost: h\r\n\r\n"),
         named(
-            "method that is no token",
+            "invalid method token",
             "GE(T /bad HTTP/1.1\r\nHost: h\r\n\r\n",
         ),
         named("no version", "GET /bad\r\nHost: h\r\n\r\n"),
@@ -185,7 +185,7 @@ async fn malformed_heads_are_refused() {
 }
 
 #[tokio::test]
-async fn a_request_for_no_host_or_for_two_is_refused() {
+async fn rejects_missing_and_repeated_hosts() {
     refused(&[
         named("no host", "GET /bad HTTP/1.1\r\n\r\n"),
         named(
@@ -250,7 +250,7 @@ async fn a_request_for_no_host_or_for_two_is_refused() {
     .await;
 }
 
-/// Bytes, and the body that the upstream must see of them.
+/// Checks the body that the upstream gets for these bytes.
 async fn reframed(cases: &[(&str, String, &str)]) {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
@@ -285,7 +285,7 @@ async fn reframed(cases: &[(&str, String, &str)]) {
 }
 
 #[tokio::test]
-async fn what_has_one_meaning_is_re_framed_to_it() {
+async fn normalises_unambiguous_framing() {
     let chunked = "POST /ok HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n";
     reframed(&[
         ("lone LF as line end", "POST /ok HTTP/1.1\nHost: h\nContent-Length: 2\n\nhi".to_owned(), "hi"),
@@ -305,7 +305,7 @@ async fn what_has_one_meaning_is_re_framed_to_it() {
 }
 
 #[tokio::test]
-async fn a_length_beside_chunked_does_not_smuggle_a_request() {
+async fn content_length_with_chunked_does_not_smuggle_requests() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     let inner = "GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\n";
@@ -329,7 +329,7 @@ async fn a_length_beside_chunked_does_not_smuggle_a_request() {
         conn.send(request).await;
         let answer = conn.read_response().await;
         assert!([200, 400].contains(&answer.status), "{name}");
-        // What follows could be meant as a request or as a body: the connection ends instead.
+        // The following bytes could be a request or a body, so the connection is closed.
         assert_eq!(
             String::from_utf8_lossy(&conn.read_to_close().await),
             "",
@@ -340,9 +340,9 @@ async fn a_length_beside_chunked_does_not_smuggle_a_request() {
 }
 
 #[tokio::test]
-async fn a_broken_chunked_body_never_looks_complete_to_the_upstream() {
+async fn broken_chunked_bodies_never_look_complete_to_the_upstream() {
     for (name, body) in [
-        ("size that is no number", "xyz\r\nhello\r\n0\r\n\r\n"),
+        ("invalid size", "xyz\r\nhello\r\n0\r\n\r\n"),
         ("negative size", "-5\r\nhello\r\n0\r\n\r\n"),
         ("size with a prefix", "0x5\r\nhello\r\n0\r\n\r\n"),
         ("signed size", "+5\r\nhello\r\n0\r\n\r\n"),
@@ -381,7 +381,7 @@ async fn a_broken_chunked_body_never_looks_complete_to_the_upstream() {
             head.is_empty() || head.starts_with("HTTP/1.1 400 "),
             "{name}: {head}"
         );
-        // What the upstream gets has ended too, and with it all that could still come.
+        // Waits until no more data can arrive at the upstream.
         poll_until(DEADLINE, name, async || {
             ended.load(SeqCst) + upstream.failures().len() == upstream.connections()
         })
@@ -392,7 +392,7 @@ async fn a_broken_chunked_body_never_looks_complete_to_the_upstream() {
 }
 
 #[tokio::test]
-async fn a_request_that_breaks_off_never_looks_complete_to_the_upstream() {
+async fn interrupted_requests_never_look_complete_to_the_upstream() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for (framing, part) in [

@@ -1,5 +1,5 @@
-//! Authentication in a whole gateway: who is let in, what upstreams, modules and the log are told, and what a change
-//! of consumers does. What each plugin does alone is tested in its crate.
+//! Tests of authentication in a whole gateway, including headers for upstreams, modules, the log, and changes of
+//! consumers. The tests of each plugin are in its crate.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -14,7 +14,7 @@ use dgate_tests::upstream::{RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-/// Consumers `ann` with a key and two groups, `bob` with a key, and `guest` with neither; `/**` has the plugins.
+/// The consumers `ann` with a key and two groups, `bob` with a key, and `guest` without either. `/**` has the plugins.
 fn site(upstream: &TestUpstream, plugins: Value) -> Value {
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = plugins;
@@ -43,7 +43,7 @@ const FORGED: [(&str, &str); 6] = [
     ("X_CREDENTIAL_USERNAME", "root"),
 ];
 
-/// What of a request says who it is.
+/// The headers of a request that identify the consumer.
 fn told(request: &RecordedRequest) -> Vec<(String, String)> {
     let all = request.headers.iter().filter(|(name, _)| {
         let name = name.as_str().replace('_', "-");
@@ -58,13 +58,13 @@ fn told(request: &RecordedRequest) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn no_client_says_who_it_is_with_or_without_authentication() {
+async fn clients_cannot_set_identity_headers() {
     let upstream = TestUpstream::echo();
     let keyed = json!({"name": "key-auth", "config": {"anonymous": "guest"}});
     let mut bundle = site(&upstream, json!([]));
     let route = json!({"name": "keyed", "paths": ["/keyed"], "service": "svc", "plugins": [keyed]});
     bundle["routes"].as_array_mut().unwrap().push(route);
-    // Not even from a proxy that is trusted with addresses.
+    // Not even from a proxy whose address headers are trusted.
     let trusting = json!({"proxy": {"trusted_proxies": ["127.0.0.0/8"]}});
     let gateway = TestGateway::configured(bundle, trusting);
     let mut headers = FORGED.to_vec();
@@ -84,7 +84,7 @@ async fn no_client_says_who_it_is_with_or_without_authentication() {
     };
     assert_eq!(told(&upstream.requests()[1]), own(&guest));
 
-    // Nor can a connection option take away what the gateway says.
+    // A connection option cannot remove the gateway's headers either.
     headers.push(("apikey", "key-of-ann"));
     headers.push(("Connection", "X-Consumer-Username, x-credential-identifier"));
     assert_eq!(with(gateway.addr(), "/keyed", &headers).await.status, 200);
@@ -104,7 +104,7 @@ async fn no_client_says_who_it_is_with_or_without_authentication() {
 }
 
 #[tokio::test]
-async fn no_trailer_says_what_a_header_may_not() {
+async fn trailers_cannot_contain_restricted_headers() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     let trailers = [
@@ -128,7 +128,7 @@ async fn no_trailer_says_what_a_header_may_not() {
 }
 
 #[tokio::test]
-async fn no_client_takes_away_what_the_gateway_adds() {
+async fn clients_cannot_remove_headers_of_the_gateway() {
     let upstream = TestUpstream::echo();
     let add = json!({"add": {"headers": {"x-internal-role": "reader"}}});
     let transform = json!([{"name": "request-transform", "config": add}]);
@@ -144,7 +144,7 @@ async fn no_client_takes_away_what_the_gateway_adds() {
 }
 
 #[tokio::test]
-async fn each_of_several_plugins_of_one_kind_sees_the_credentials() {
+async fn all_authentication_plugins_see_the_credentials() {
     let upstream = TestUpstream::echo();
     let mut bundle = site(&upstream, json!([{"name": "key-auth"}]));
     bundle["namespaces"][0]["plugins"] = json!([{"name": "key-auth"}]);
@@ -162,7 +162,7 @@ async fn each_of_several_plugins_of_one_kind_sees_the_credentials() {
 }
 
 #[tokio::test]
-async fn a_limit_by_consumer_takes_anonymous_clients_by_their_address() {
+async fn limits_anonymous_consumers_by_address() {
     let upstream = TestUpstream::echo();
     let plugins = json!([
         {"name": "key-auth", "config": {"anonymous": "guest"}},
@@ -178,7 +178,7 @@ async fn a_limit_by_consumer_takes_anonymous_clients_by_their_address() {
 }
 
 #[tokio::test]
-async fn who_is_refused_is_challenged_and_nothing_reaches_the_upstream() {
+async fn challenges_rejected_requests_without_the_upstream() {
     let upstream = TestUpstream::echo();
     let acl = json!({"name": "acl", "config": {"allow": ["staff"]}});
     let gateway = TestGateway::start(site(&upstream, json!([{"name": "key-auth"}, acl])));
@@ -207,7 +207,7 @@ async fn who_is_refused_is_challenged_and_nothing_reaches_the_upstream() {
 }
 
 #[tokio::test]
-async fn a_module_sees_the_consumer_and_the_access_log_names_it() {
+async fn modules_and_the_access_log_get_the_consumer() {
     let source = "export const requestHandler = ({ consumer: c }) => ({ name: c.name, groups: c.groups, plan: c.metadata.plan });";
     let bundle = json!({
         "namespaces": [{"name": "default"}],
@@ -235,7 +235,7 @@ async fn a_module_sees_the_consumer_and_the_access_log_names_it() {
 }
 
 #[tokio::test]
-async fn changed_keys_are_in_force_at_once_and_other_changes_keep_what_is_known() {
+async fn changed_keys_apply_at_once_and_other_changes_keep_state() {
     let upstream = TestUpstream::echo();
     let limit =
         json!({"name": "rate-limit", "config": {"limit": 4, "window": "1h", "by": "consumer"}});
@@ -251,7 +251,7 @@ async fn changed_keys_are_in_force_at_once_and_other_changes_keep_what_is_known(
         [401, 200]
     );
 
-    // Without its credentials a consumer keeps them; the limit remembers what it has used.
+    // Without credentials in the change, a consumer keeps them. The limit keeps its state.
     let change = json!({"groups": ["staff"], "tags": ["changed"]});
     let answer = gateway
         .admin("PUT", "/api/v1/consumer/default/ann", Some(change))
@@ -278,7 +278,7 @@ async fn changed_keys_are_in_force_at_once_and_other_changes_keep_what_is_known(
 }
 
 #[tokio::test]
-async fn the_consumers_of_another_namespace_are_nobody() {
+async fn ignores_consumers_of_other_namespaces() {
     let upstream = TestUpstream::echo();
     let mut bundle = site(&upstream, json!([{"name": "key-auth"}]));
     let own = |kind: &str, more: Value| {
@@ -319,7 +319,7 @@ async fn the_consumers_of_another_namespace_are_nobody() {
 }
 
 #[tokio::test]
-async fn the_anonymous_consumer_has_to_exist() {
+async fn rejects_missing_anonymous_consumers() {
     let upstream = TestUpstream::echo();
     let keyed = json!({"name": "key-auth", "config": {"anonymous": "guest"}});
     let mut bundle = site(&upstream, json!([{"name": "request-id"}, keyed]));
@@ -342,7 +342,7 @@ async fn the_anonymous_consumer_has_to_exist() {
         "{error}"
     );
 
-    // For all routes at once, too.
+    // Also for global plugins.
     bundle["routes"][0]["plugins"] = json!([]);
     bundle["namespaces"][0]["plugins"] =
         json!([{"name": "key-auth", "config": {"anonymous": "nobody"}}]);
@@ -357,7 +357,7 @@ fn basic(user: &str, password: &str) -> String {
 }
 
 #[tokio::test]
-async fn passwords_are_hashed_when_they_are_written_and_verified_when_shown() {
+async fn hashes_passwords_on_write_and_verifies_them() {
     let upstream = TestUpstream::echo();
     let mut bundle = site(&upstream, json!([{"name": "basic-auth"}]));
     let user = |password: &str| json!([{"basic": {"username": "ann", "password": password}}]);
@@ -369,7 +369,7 @@ async fn passwords_are_hashed_when_they_are_written_and_verified_when_shown() {
             .await
             .status
     };
-    // Twice: the second time it is known.
+    // Twice, because the second request uses the cached result.
     assert_eq!(
         [status("ann", "pa:ss").await, status("ann", "pa:ss").await],
         [200, 200]
@@ -388,7 +388,7 @@ async fn passwords_are_hashed_when_they_are_written_and_verified_when_shown() {
         "{challenge}"
     );
 
-    // The hash alone is kept; the same password again is no change.
+    // Only the hash is stored, and the same password again is not a change.
     let path = "/api/v1/consumer/default/ann";
     let hash = || {
         let state = gateway.gateway().control().state();
@@ -414,7 +414,7 @@ async fn passwords_are_hashed_when_they_are_written_and_verified_when_shown() {
     assert_eq!(hash(), first);
     assert_eq!(status("ann", "pa:ss").await, 200);
 
-    // Another one is in force at once, though the old one was known.
+    // A new password is valid immediately, although the old one was cached.
     assert_eq!(put(user("new")).await.status, 200);
     assert_eq!(
         [status("ann", "pa:ss").await, status("ann", "new").await],
@@ -468,7 +468,7 @@ async fn passwords_are_hashed_when_they_are_written_and_verified_when_shown() {
 }
 
 #[tokio::test]
-async fn of_two_that_let_anonymous_requests_pass_one_is_enough() {
+async fn one_valid_credential_is_enough_if_all_plugins_allow_anonymous() {
     let upstream = TestUpstream::echo();
     let lax = json!({"anonymous": "guest"});
     let plugins = json!([
@@ -485,7 +485,7 @@ async fn of_two_that_let_anonymous_requests_pass_one_is_enough() {
         (&[][..], Err(403)),
         (&[("apikey", "key-of-ann")], Ok("ann")),
         (&[("authorization", &*bob)], Ok("bob")),
-        // Both are right: the first stays.
+        // Both credentials are valid, so the first consumer stays.
         (
             &[("apikey", "key-of-ann"), ("authorization", &*bob)],
             Ok("ann"),

@@ -1,4 +1,4 @@
-//! The gateway as a library: put together in Rust, called without a socket, mounted in axum.
+//! Tests of the gateway as a library: built in Rust, called without a socket, and mounted in axum.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -29,7 +29,7 @@ async fn text(res: Response) -> String {
 }
 
 #[tokio::test]
-async fn a_proxy_is_one_line_and_needs_no_socket() {
+async fn a_proxy_needs_one_line_and_no_socket() {
     let upstream = TestUpstream::echo();
     let gateway = DGate::builder()
         .proxy("/api/**", upstream.url())
@@ -39,7 +39,7 @@ async fn a_proxy_is_one_line_and_needs_no_socket() {
     let answer = gateway.clone().oneshot(get("/api/x?y=1")).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert!(text(answer).await.contains("\"path\":\"/api/x?y=1\""));
-    // No peer: no X-Forwarded-For is made up.
+    // Without a peer address, there is no X-Forwarded-For.
     assert_eq!(upstream.requests()[0].header("x-forwarded-for"), None);
     let answer = gateway.clone().oneshot(get("/other")).await.unwrap();
     assert_eq!(
@@ -49,7 +49,7 @@ async fn a_proxy_is_one_line_and_needs_no_socket() {
         ),
         (StatusCode::NOT_FOUND, "application/problem+json")
     );
-    // A program may leave the host to the target.
+    // A program may set the host only in the target.
     let absolute = http::Request::get("http://h/api/z")
         .body(Body::empty())
         .unwrap();
@@ -57,7 +57,7 @@ async fn a_proxy_is_one_line_and_needs_no_socket() {
 }
 
 #[tokio::test]
-async fn layers_are_outermost_first_and_see_errors_as_errors() {
+async fn layers_are_outermost_first_and_see_errors_as_responses() {
     let stamp = |text: &'static str| {
         tower::util::MapResponseLayer::new(move |mut res: Response| {
             res.headers_mut()
@@ -90,11 +90,11 @@ async fn layers_are_outermost_first_and_see_errors_as_errors() {
         gateway.clone().oneshot(zipped).await.unwrap().headers()["content-encoding"],
         "gzip"
     );
-    // No route: an error passes these layers, and becomes an answer outside of them.
+    // Without a route, the error is a response before it reaches these layers.
     let answer = gateway.oneshot(get("/none")).await.unwrap();
     assert_eq!(
         (answer.status().as_u16(), answer.headers().get("x-layer")),
-        (404, None)
+        (404, Some(&HeaderValue::from_static("inner")))
     );
 }
 
@@ -123,7 +123,7 @@ impl Plugin for Tenant {
 }
 
 #[tokio::test]
-async fn a_plugin_of_the_program_is_used_by_resources() {
+async fn resources_can_use_plugins_of_the_program() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = json!([{"name": "tenant", "config": {"header": "x-tenant"}}]);
@@ -144,7 +144,7 @@ async fn a_plugin_of_the_program_is_used_by_resources() {
 }
 
 #[tokio::test]
-async fn a_file_and_the_program_bring_routes_together() {
+async fn combines_routes_of_a_file_and_the_program() {
     let upstream = TestUpstream::echo();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("gateway.yaml");
@@ -171,7 +171,7 @@ async fn a_file_and_the_program_bring_routes_together() {
 }
 
 #[tokio::test]
-async fn an_error_of_build_names_everything_that_is_wrong() {
+async fn build_reports_all_errors() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("bad.yaml");
     std::fs::write(&file, "version: 1\nproxy:\n  listne: []\nlog: { lvl: info }\nresources:\n  routes:\n    - name: r\n").unwrap();
@@ -220,7 +220,7 @@ async fn an_error_of_build_names_everything_that_is_wrong() {
 }
 
 #[tokio::test]
-async fn build_opens_no_listener_and_serve_says_which_address_is_taken() {
+async fn build_opens_no_listener_and_serve_reports_used_addresses() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let error = DGate::builder()
@@ -233,7 +233,7 @@ async fn build_opens_no_listener_and_serve_says_which_address_is_taken() {
     assert!(error.to_string().contains("nonsense"), "{error}");
 }
 
-/// A listener of axum, with the gateway as its fallback.
+/// An axum application with the gateway as its fallback.
 async fn axum_app(gateway: DGate, with_peer: bool) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -256,7 +256,7 @@ async fn axum_app(gateway: DGate, with_peer: bool) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn it_mounts_in_axum_and_knows_the_peer_from_connect_info() {
+async fn mounts_in_axum_and_reads_the_peer_from_connect_info() {
     let upstream = TestUpstream::echo();
     for (with_peer, told) in [(true, Some("127.0.0.1")), (false, None)] {
         let gateway = DGate::builder()
@@ -283,7 +283,7 @@ async fn it_mounts_in_axum_and_knows_the_peer_from_connect_info() {
 }
 
 #[tokio::test]
-async fn a_stack_of_ones_own_is_a_route() {
+async fn a_custom_stack_can_be_a_route() {
     let upstream = TestUpstream::echo();
     let stack = Pipeline::builder()
         .layer(SetHeadersLayer::on_responses([(

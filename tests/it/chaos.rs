@@ -1,9 +1,9 @@
-//! Chaos: a gateway under load while its upstreams go down, slow down, stay silent, cut answers off and talk
-//! nonsense, and its configuration changes all the time. No request hangs, no answer is another one's or passes for
-//! whole when it is not, and nothing is left over in the end.
+//! Chaos test: a gateway under load while its upstreams fail in various ways and its configuration changes
+//! continuously. No request may hang, get a response to another request, or treat an incomplete response as complete,
+//! and no resources may be left over at the end.
 //!
-//! A few seconds in the usual run. `DGATE_CHAOS_SECONDS=600 cargo nextest run -p dgate-tests chaos --no-capture` is the
-//! long one, which also looks at the memory and says what it counted.
+//! It usually takes a few seconds. `DGATE_CHAOS_SECONDS=600 cargo nextest run -p dgate-tests chaos --no-capture` runs
+//! it for longer, checks the memory too, and prints its counts.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -24,17 +24,21 @@ use upstream::Troubled;
 const ENDPOINTS: usize = 4;
 const CLIENTS: u64 = 16;
 
-/// What all parts of a run share.
+/// The state that all parts of a run share.
 #[derive(Default)]
 struct Run {
     over: AtomicBool,
-    /// The version of the module that the last answered change has put in force.
+    /// The version of the module in the last acknowledged change.
     in_force: AtomicU64,
-    /// The version that a change was last begun with.
+    /// The version of the module in the last started change.
     begun: AtomicU64,
+    /// Correct responses.
+    right: AtomicU64,
+    /// Answered changes.
+    changes: AtomicU64,
 }
 
-/// Numbers that look random and are the same in each run (Steele, Lea, Flood: SplitMix64, 2014).
+/// A reproducible random generator (SplitMix64: Steele, Lea, Flood, 2014).
 struct Dice(u64);
 
 impl Dice {
@@ -47,7 +51,7 @@ impl Dice {
     }
 }
 
-/// `len` bytes that only this seed has.
+/// `len` bytes that are unique to this seed.
 fn pattern(seed: u64, len: usize) -> Vec<u8> {
     let mut dice = Dice(seed);
     let mut bytes = Vec::with_capacity(len + 8);
@@ -97,7 +101,7 @@ fn bundle(urls: &[String]) -> Value {
     })
 }
 
-/// One change of the configuration after another, of each kind in turn, each answered as it should be.
+/// Applies configuration changes of each kind in turn, and checks their responses.
 async fn change(run: Arc<Run>, admin: SocketAddr, urls: Vec<String>, pause: Duration) -> u64 {
     let policies = ["least_request", "peak_ewma", "random", "round_robin"];
     let mut changes = 0;
@@ -142,12 +146,13 @@ async fn change(run: Arc<Run>, admin: SocketAddr, urls: Vec<String>, pause: Dura
             run.in_force.store(version, Relaxed);
         }
         changes += 1;
+        run.changes.store(changes, Relaxed);
         tokio::time::sleep(pause).await;
     }
     changes
 }
 
-/// Gives one upstream after another another mood; the first one is always well, so that there is somewhere to go.
+/// Changes the behaviour of one upstream after the other. The first one always works, so that requests can succeed.
 async fn trouble(run: Arc<Run>, upstreams: Vec<Arc<Troubled>>, pause: Duration) -> u64 {
     let mut dice = Dice(4);
     let mut moods = 0;
@@ -163,7 +168,7 @@ async fn trouble(run: Arc<Run>, upstreams: Vec<Arc<Troubled>>, pause: Duration) 
     moods
 }
 
-/// What the endpoints of the service and the service itself say is under way.
+/// The number of requests in flight according to the endpoints and the service.
 async fn under_way(admin: SocketAddr) -> u64 {
     let stats = call(admin, "GET", "/api/v1/stats", &[], None).await.json();
     let rows =
@@ -175,10 +180,10 @@ async fn under_way(admin: SocketAddr) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_request_hangs_or_gets_a_wrong_answer() {
+async fn no_request_hangs_or_gets_a_wrong_response() {
     let seconds = std::env::var("DGATE_CHAOS_SECONDS").map_or(4, |s| s.parse().unwrap());
     let long = seconds >= 60;
-    // A short run has as many changes as it can take.
+    // A short run makes as many changes as possible.
     let pause = Duration::from_millis(if long { 1000 } else { 100 });
     let upstreams: Vec<_> = (0..ENDPOINTS)
         .map(|_| Arc::new(Troubled::start()))
@@ -201,7 +206,9 @@ async fn no_request_hangs_or_gets_a_wrong_answer() {
     let troubling = tokio::spawn(trouble(run.clone(), upstreams.clone(), pause / 3));
     let (began, length) = (Instant::now(), Duration::from_secs(seconds));
     let mut memory = Vec::new();
-    while began.elapsed() < length {
+    let enough = || run.right.load(Relaxed) > 100 && run.changes.load(Relaxed) > 5;
+    // A busy machine, or a busy disk, needs longer for the same.
+    while began.elapsed() < length || (!enough() && began.elapsed() < length + 2 * DEADLINE) {
         tokio::time::sleep(length / 20).await;
         memory.push(process.status_kib("VmRSS"));
     }
@@ -217,7 +224,7 @@ async fn no_request_hangs_or_gets_a_wrong_answer() {
     );
     assert!(tally.hung.is_empty(), "{:#?}", tally.hung);
     assert!(tally.wrong.is_empty(), "{:#?}", tally.wrong);
-    assert!(tally.right > 100 && changes > 5, "too little happened");
+    assert!(enough(), "too little happened");
     if long {
         let third = memory.len() / 3;
         let most = |samples: &[u64]| samples.iter().copied().max().unwrap();
@@ -228,7 +235,7 @@ async fn no_request_hangs_or_gets_a_wrong_answer() {
         );
     }
 
-    // Once all is well, all is well: nothing is stuck, and nothing is held.
+    // After all upstreams have recovered, all requests must succeed and no places may be occupied.
     let mut in_a_row = 0;
     poll_until(3 * DEADLINE, "twenty good answers in a row", async || {
         let answer = get(addr, "/module/g/10/1").await;

@@ -1,11 +1,16 @@
-//! The client commands, with the real binary against a real gateway: what they print, what they change, how they end.
+//! Tests of the client commands with the real binary and a real gateway: output, effects and exit codes.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 mod backup;
 mod bundles;
+mod credential;
+mod dev;
+mod first;
 mod logs;
 mod one;
+mod other;
+mod plugin;
 
 use dgate_tests::process::{Done, Place, Process};
 use serde_json::{Value, json};
@@ -19,8 +24,8 @@ fn gateway() -> Process {
     }}))
 }
 
-/// A directory whose commands talk to `gateway`.
-fn client(gateway: &Process) -> Place {
+/// A directory in which commands use `gateway`.
+pub(crate) fn client(gateway: &Process) -> Place {
     Place::new().variable(
         "DGATE_ADMIN_API",
         &format!("http://{}", gateway.admin_addr()),
@@ -28,27 +33,27 @@ fn client(gateway: &Process) -> Place {
 }
 
 #[track_caller]
-fn ends(done: Done, code: i32) -> Done {
+pub(crate) fn ends(done: Done, code: i32) -> Done {
     assert_eq!(done.code, Some(code), "{}\n{}", done.stdout, done.stderr);
     done
 }
 
-/// Runs a command that succeeds; gives what it wrote to stdout.
+/// Runs a command that must succeed. Returns its stdout.
 #[track_caller]
-fn does(place: &Place, args: &[&str]) -> String {
+pub(crate) fn does(place: &Place, args: &[&str]) -> String {
     ends(place.run(args), 0).stdout
 }
 
-/// The same, with an answer in JSON.
+/// Like [`does`], for JSON output.
 #[track_caller]
-fn json_of(place: &Place, args: &[&str]) -> Value {
+pub(crate) fn json_of(place: &Place, args: &[&str]) -> Value {
     let text = does(place, &[args, &["-o", "json"]].concat());
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
-/// Runs a command that fails: nothing on stdout, what and why and a hint on stderr.
+/// Runs a command that must fail, with empty stdout, and an error and a hint on stderr.
 #[track_caller]
-fn fails(place: &Place, args: &[&str], code: i32, says: &[&str]) {
+pub(crate) fn fails(place: &Place, args: &[&str], code: i32, says: &[&str]) {
     let done = ends(place.run(args), code);
     let complains = done.stderr.starts_with("dgate: ") && done.stderr.contains("\nhint: ");
     assert!(done.stdout.is_empty() && complains, "{done:?}");

@@ -1,4 +1,4 @@
-//! The binary from its command line and configuration: what it refuses, and with which exit code.
+//! Tests of the binary's command line and configuration: errors and exit codes.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -10,12 +10,13 @@ use dgate_tests::process::{PATIENCE, Place, Process};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::json;
 
+mod owned;
 mod reload;
 
 const LISTEN: &str = "version: 1\nproxy: { listen: '127.0.0.1:0' }\nadmin: { listen: '127.0.0.1:0' }\nlog: { format: json }\n";
 
 #[test]
-fn an_invalid_configuration_ends_with_78_and_every_error() {
+fn invalid_configurations_end_with_78_and_all_errors() {
     let text = "version: 1\nproxy:\n  listne: []\nadmin:\n  alow: []\nlog: { lvl: info }\n";
     let place = Place::new()
         .file("dgate.yaml", text)
@@ -40,7 +41,7 @@ fn an_invalid_configuration_ends_with_78_and_every_error() {
         ] {
             assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
         }
-        // Variables are no part of a file: only `serve` looks at them.
+        // Variables are not part of a file, so only `serve` reads them.
         assert_eq!(
             done.stderr.contains("DGATE_PROXY__LIMITS__MAX_HEADERS: "),
             args[0] == "serve"
@@ -49,7 +50,7 @@ fn an_invalid_configuration_ends_with_78_and_every_error() {
 }
 
 #[test]
-fn of_very_many_errors_the_first_hundred_are_told() {
+fn reports_the_first_hundred_errors() {
     let unknown: String = (0..300).map(|n| format!("field_{n}: 1\n")).collect();
     let long = format!("log: {{ level: {} }}\n", "x".repeat(5000));
     let place = Place::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
@@ -64,7 +65,7 @@ fn of_very_many_errors_the_first_hundred_are_told() {
 }
 
 #[test]
-fn invalid_resources_end_with_78_at_their_place() {
+fn invalid_resources_end_with_78_and_their_positions() {
     let text = format!(
         "{LISTEN}resources:\n  namespaces: [{{ name: default }}]\n  services:\n    - {{ name: s, urls: ['ftp://x'] }}\n  routes:\n    \
          - name: r\n      paths: [/x]\n      service: ghost\n"
@@ -78,7 +79,7 @@ fn invalid_resources_end_with_78_at_their_place() {
 }
 
 #[test]
-fn half_a_certificate_and_limits_of_zero_are_refused_at_their_place() {
+fn rejects_incomplete_certificates_and_limits_of_zero() {
     let place = Place::new()
         .file(
             "tls.yaml",
@@ -110,7 +111,7 @@ fn half_a_certificate_and_limits_of_zero_are_refused_at_their_place() {
 }
 
 #[test]
-fn a_file_that_is_missing_is_named() {
+fn reports_the_missing_file() {
     let place = Place::new();
     for args in [
         ["serve", "-c", "absent.yaml"].as_slice(),
@@ -126,7 +127,7 @@ fn a_file_that_is_missing_is_named() {
 }
 
 #[test]
-fn check_accepts_files_and_bundles_and_names_their_errors() {
+fn check_accepts_files_and_bundles_and_reports_their_errors() {
     let bundle = "services:\n  - name: s\n    urls: [http://a]\nroutes:\n  - name: r\n    paths: [/x]\n    service: ghost\n";
     let place = Place::new()
         .file("ok.yaml", LISTEN)
@@ -176,8 +177,63 @@ fn check_accepts_files_and_bundles_and_names_their_errors() {
     }
 }
 
+#[test]
+fn check_warns_of_settings_that_are_dangerous_in_public() {
+    let text = r#"version: 1
+proxy:
+  trusted_proxies: [10.0.0.0/8, "::/0"]
+  expose_module_errors: true
+  tls: { listen: ":8443" }
+  limits:
+    max_body: none
+    header_timeout: none
+    idle_timeout: none
+    max_connections: none
+    max_buffered_body: none
+  plugins:
+    - name: cors
+      config: { allow_origins: ["https://app.test", "/https://.*/"], allow_credentials: true }
+resources:
+  namespaces: [{ name: default }]
+  services:
+    - name: app
+      urls: ["https://app.test"]
+      tls: { skip_verify: true }
+"#;
+    let signed = "version: 1\nproxy:\n  trusted_proxies: [0.0.0.0/1, 128.0.0.0/1]\n  tls: { listen: ':1', self_signed: true }\n";
+    let place = Place::new()
+        .file("open.yaml", text)
+        .file("signed.yaml", signed)
+        .file(
+            "usual.yaml",
+            "version: 1\nproxy:\n  trusted_proxies: [10.0.0.0/8]\n",
+        );
+    let done = place.run(&["check", "open.yaml", "signed.yaml", "usual.yaml"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let lines: Vec<_> = done.stderr.lines().collect();
+    for (at, what) in [
+        ("open.yaml:3:", "`trusted_proxies` contains all addresses"),
+        ("open.yaml:4:", "`expose_module_errors`"),
+        ("open.yaml:5:", "`proxy.tls` has no certificate"),
+        ("open.yaml:7:", "without `max_body`"),
+        ("open.yaml:8:", "without `header_timeout`"),
+        ("open.yaml:9:", "without `idle_timeout`"),
+        ("open.yaml:10:", "without `max_connections`"),
+        ("open.yaml:11:", "without `max_buffered_body`"),
+        ("open.yaml:14:", "`/https://.*/` with `allow_credentials`"),
+        ("open.yaml:20:", "`skip_verify`"),
+        ("signed.yaml:3:", "`trusted_proxies` contains all addresses"),
+        ("signed.yaml:4:", "`self_signed`"),
+    ] {
+        let is = |line: &&&str| line.starts_with(at) && line.contains(what);
+        assert_eq!(lines.iter().filter(is).count(), 1, "{at} {what}: {done:?}");
+    }
+    let warnings = lines.iter().filter(|line| line.contains(": warning: "));
+    assert_eq!(warnings.count(), 12, "{done:?}");
+}
+
 #[tokio::test]
-async fn variables_are_substituted_and_override_keys() {
+async fn replaces_variables_and_applies_overrides() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to("${UPSTREAM}");
     bundle["routes"][0]["paths"] = json!(["/${ABSENT:-fallback}/**"]);
@@ -199,7 +255,7 @@ async fn variables_are_substituted_and_override_keys() {
 }
 
 #[tokio::test]
-async fn the_option_wins_over_the_variable_and_that_over_the_directory() {
+async fn the_option_precedes_the_variable_and_the_directory() {
     let broken = "nonsense: true\n";
     let place = || {
         Place::new()
@@ -219,7 +275,7 @@ async fn the_option_wins_over_the_variable_and_that_over_the_directory() {
 }
 
 #[tokio::test]
-async fn demo_adds_an_echo_upstream_in_a_namespace_of_its_own() {
+async fn demo_adds_an_echo_upstream_in_a_separate_namespace() {
     let process = Place::new().file("dgate.yaml", LISTEN).serve(&["--demo"]);
     let answer = get(process.addr(), "/users/7").await;
     assert_eq!(
@@ -241,7 +297,7 @@ async fn demo_adds_an_echo_upstream_in_a_namespace_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_taken_port_ends_with_1_and_the_address() {
+async fn used_ports_end_with_1_and_the_address() {
     let running = Place::new().file("dgate.yaml", LISTEN).serve(&[]);
     let (taken, free) = (running.addr().to_string(), "127.0.0.1:0".to_owned());
     for (proxy, admin) in [(&taken, &free), (&free, &taken)] {
@@ -259,7 +315,7 @@ async fn a_taken_port_ends_with_1_and_the_address() {
 }
 
 #[tokio::test]
-async fn every_log_line_is_json_and_every_request_has_one() {
+async fn writes_json_log_lines_and_one_per_request() {
     let upstream = TestUpstream::echo();
     let mut process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     for path in ["/a?secret=1", "/b"] {
@@ -287,7 +343,7 @@ async fn every_log_line_is_json_and_every_request_has_one() {
 }
 
 #[tokio::test]
-async fn healthcheck_says_whether_it_is_ready() {
+async fn healthcheck_reports_readiness() {
     let process = Place::new().file("dgate.yaml", LISTEN).serve(&[]);
     let url = format!("http://{}", process.admin_addr());
     let place = Place::new();
@@ -304,7 +360,7 @@ async fn healthcheck_says_whether_it_is_ready() {
 }
 
 #[test]
-fn help_is_as_the_golden_file_has_it() {
+fn help_matches_the_golden_file() {
     let place = Place::new();
     let mut help = String::new();
     for args in [
@@ -321,8 +377,24 @@ fn help_is_as_the_golden_file_has_it() {
         &["put", "--help"],
         &["patch", "--help"],
         &["delete", "--help"],
+        &["plugin", "--help"],
+        &["plugin", "add", "--help"],
+        &["plugin", "set", "--help"],
+        &["plugin", "remove", "--help"],
+        &["credential", "list", "--help"],
+        &["credential", "add", "--help"],
+        &["credential", "remove", "--help"],
         &["apply", "--help"],
         &["diff", "--help"],
+        &["rollout", "--help"],
+        &["rollout", "start", "--help"],
+        &["rollout", "list", "--help"],
+        &["rollout", "status", "--help"],
+        &["rollout", "watch", "--help"],
+        &["rollout", "pause", "--help"],
+        &["rollout", "resume", "--help"],
+        &["rollout", "promote", "--help"],
+        &["rollout", "abort", "--help"],
         &["revisions", "--help"],
         &["rollback", "--help"],
         &["export", "--help"],
@@ -330,6 +402,7 @@ fn help_is_as_the_golden_file_has_it() {
         &["stats", "--help"],
         &["healthcheck", "--help"],
         &["completions", "--help"],
+        &["man", "--help"],
     ] {
         let done = place.run(args);
         assert_eq!((done.code, done.stderr.as_str()), (Some(0), ""), "{done:?}");
@@ -342,7 +415,7 @@ fn help_is_as_the_golden_file_has_it() {
     let known = std::fs::read_to_string(&golden).unwrap_or_default();
     assert_eq!(
         help, known,
-        "if it is meant so: DGATE_BLESS=1 cargo nextest run -p dgate-tests help_is"
+        "if it is meant so: DGATE_BLESS=1 cargo nextest run -p dgate-tests help"
     );
 }
 
@@ -368,7 +441,7 @@ fn version_completions_and_usage_errors_have_their_exit_codes() {
 }
 
 #[test]
-fn whoever_waits_for_the_storage_says_so_and_can_be_ended() {
+fn waiting_for_the_storage_is_logged_and_can_be_interrupted() {
     let file = |text: &str| format!("{LISTEN}storage: {{ path: {text} }}\n");
     let holder = Place::new()
         .file("dgate.yaml", &file("data, lock_timeout: 1s"))
@@ -380,13 +453,13 @@ fn whoever_waits_for_the_storage_says_so_and_can_be_ended() {
         let line = waiting.wait_for_line("waiting for process");
         assert!(line.contains(&path), "{line}");
         waiting.signal(signal);
-        // Long before `storage.lock_timeout`.
+        // Much earlier than `storage.lock_timeout`.
         assert_eq!(waiting.wait(PATIENCE / 2), Some(0), "{}", waiting.output());
     }
 }
 
 #[test]
-fn tls_files_that_are_missing_or_no_pair_are_found_by_check_and_serve() {
+fn check_and_serve_reject_missing_and_mismatched_tls_files() {
     let key = || rcgen::KeyPair::generate().unwrap();
     let (one, other) = (key(), key());
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
@@ -415,7 +488,7 @@ fn tls_files_that_are_missing_or_no_pair_are_found_by_check_and_serve() {
 }
 
 #[test]
-fn check_knows_a_misspelt_bundle_from_a_configuration() {
+fn check_recognises_misspelt_bundles() {
     let place = Place::new().file("b.yaml", "servces: []\n");
     let done = place.run(&["check", "b.yaml"]);
     assert_eq!(done.code, Some(78), "{done:?}");
@@ -423,14 +496,97 @@ fn check_knows_a_misspelt_bundle_from_a_configuration() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_no_admin_api_is_not_shown_by_healthcheck() {
+async fn healthcheck_hides_responses_of_other_servers() {
     let upstream = TestUpstream::echo();
     let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let other = format!("http://{}/nothing", process.admin_addr());
     let done = Place::new().run(&["healthcheck", "--admin", &other]);
     assert_eq!(done.code, Some(1), "{done:?}");
     assert!(
-        done.stderr.contains("the answer is 404") && done.stderr.contains("--admin"),
+        done.stderr.contains("the response is 404") && done.stderr.contains("--admin"),
         "{done:?}"
     );
+}
+
+#[test]
+fn reports_incomplete_json_in_variables_without_repeating_it() {
+    let key = "k3y-of-the-gate-42";
+    let auth = format!(r#"{{"type": "key", "keys": [{{"name": "ci", "key": "{key}"}}]"#);
+    let plugins = format!(r#"[{{"name": "jwt", "config": {{"secret": "{key}"}}"#);
+    let admin = format!(r#"{{"auth": {auth}"#);
+    for (name, value) in [
+        ("DGATE_ADMIN__AUTH", auth.as_str()),
+        ("DGATE_ADMIN__AUTH", &auth[1..]),
+        ("DGATE_ADMIN", &admin),
+        ("DGATE_ADMIN__AUTH__KEYS", key),
+        ("DGATE_PROXY__PLUGINS", &plugins),
+        (
+            "DGATE_RESOURCES",
+            &format!(r#"{{"secrets": [{{"name": "s", "data": "{key}"}}"#),
+        ),
+    ] {
+        let place = Place::new()
+            .file("dgate.yaml", LISTEN)
+            .variable(name, value);
+        let done = place.run(&["serve"]);
+        assert_eq!(done.code, Some(78), "{done:?}");
+        assert!(done.stderr.contains(name), "{done:?}");
+        assert!(!done.stderr.contains("k3y"), "{done:?}");
+    }
+}
+
+#[test]
+fn errors_do_not_repeat_addresses_with_passwords() {
+    for address in [
+        "http://ops:hunter2@127.0.0.1:9080",
+        "ops:hunter2@gate",
+        "http//hunter2",
+    ] {
+        let place = Place::new().variable("DGATE_ADMIN_API", address);
+        for args in [
+            &["list", "routes"][..],
+            &["healthcheck"],
+            &["list", "--help"],
+        ] {
+            let done = place.run(args);
+            let said = done.stdout + &done.stderr;
+            assert!(
+                said.contains("--admin") && !said.contains("hunter2"),
+                "{said}"
+            );
+        }
+    }
+}
+
+#[test]
+fn check_warns_about_an_insecure_admin_api() {
+    let jwt = json!({"type": "jwt", "algorithm": "RS256", "jwks_url": "https://login.test/keys"});
+    let mut whole = jwt.clone();
+    whole["audience"] = json!("gate");
+    let tls = json!({"cert_file": "c.pem", "key_file": "k.pem"});
+    for (admin, warns) in [
+        (json!({"auth": jwt}), Some("audience")),
+        (json!({"auth": whole}), None),
+        (
+            json!({"auth": whole, "listen": "0.0.0.0:9080"}),
+            Some("admin.tls"),
+        ),
+        (
+            json!({"auth": whole, "listen": "0.0.0.0:9080", "tls": tls}),
+            None,
+        ),
+    ] {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        let text = json!({"version": 1, "admin": admin}).to_string();
+        let place = Place::new()
+            .file("c.pem", &params.self_signed(&key).unwrap().pem())
+            .file("k.pem", &key.serialize_pem())
+            .file("dgate.json", &text);
+        let done = place.run(&["check", "dgate.json"]);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert_eq!(done.stderr.contains("warning"), warns.is_some(), "{done:?}");
+        let warns = warns.unwrap_or("dgate.json: ok");
+        assert!(done.stderr.contains(warns), "{done:?}");
+    }
 }

@@ -1,5 +1,5 @@
-//! What a client's connection goes through: pipelining, HTTP/1.0, answers that break off, clients
-//! that go away, refusals with something behind them.
+//! Tests of client connections: pipelining, HTTP/1.0, incomplete responses, disconnects, and rejected requests with
+//! further data.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -21,7 +21,7 @@ const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 #[tokio::test]
 async fn pipelined_requests_are_answered_in_order() {
     let upstream = TestUpstream::with(|req| async move {
-        // The first take longest.
+        // The first requests take longest.
         let number: u64 = req.path()[1..].parse().unwrap();
         tokio::time::sleep(Duration::from_millis(20u64.saturating_sub(number))).await;
         http::Response::new(format!("{number} {}", req.body.len()))
@@ -41,7 +41,7 @@ async fn pipelined_requests_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn a_client_of_http_1_0_gets_an_answer_that_it_understands() {
+async fn responds_to_http_1_0_clients() {
     let upstream = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n",
     );
@@ -64,7 +64,7 @@ async fn a_client_of_http_1_0_gets_an_answer_that_it_understands() {
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_never_looks_complete() {
+async fn incomplete_responses_never_look_complete() {
     for (framing, part) in [
         ("Content-Length: 10", "half"),
         ("Transfer-Encoding: chunked", "4\r\nhalf\r\n"),
@@ -96,7 +96,7 @@ async fn an_answer_that_breaks_off_never_looks_complete() {
 
 /// The body fails before hyper has written the head.
 #[tokio::test]
-async fn an_answer_that_breaks_off_at_once_has_its_head() {
+async fn responses_that_fail_at_once_have_their_head() {
     let upstream =
         RawUpstream::answering("HTTP/1.1 200 OK\r\nX-Is: there\r\nContent-Length: 10\r\n\r\nhalf");
     let gateway = TestGateway::start(proxy_to(upstream.url()));
@@ -110,7 +110,7 @@ async fn an_answer_that_breaks_off_at_once_has_its_head() {
 }
 
 #[tokio::test]
-async fn an_answer_that_leaves_an_upload_unread_says_that_the_connection_closes() {
+async fn announces_the_close_after_an_unread_upload() {
     let refusing = ClosedPort::new();
     let failing = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
@@ -126,7 +126,7 @@ async fn an_answer_that_leaves_an_upload_unread_says_that_the_connection_closes(
         assert_eq!(answer.status, 502);
         assert_eq!(answer.header("connection"), Some("close"));
     }
-    // One that was read to its end leaves the connection as it is.
+    // After a completely read request, the connection stays open.
     let gateway = TestGateway::start(proxy_to(failing.url()));
     let mut conn = Conn::open(gateway.addr()).await;
     for _ in 0..2 {
@@ -138,7 +138,7 @@ async fn an_answer_that_leaves_an_upload_unread_says_that_the_connection_closes(
 }
 
 #[tokio::test]
-async fn an_upstream_that_sends_no_http_is_a_502() {
+async fn invalid_http_of_an_upstream_is_a_502() {
     for answer in [
         "",
         "nonsense\r\n\r\n",
@@ -162,7 +162,7 @@ async fn an_upstream_that_sends_no_http_is_a_502() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_ends_its_request() {
+async fn disconnected_clients_end_their_requests() {
     let (tell, mut told) = mpsc::unbounded_channel();
     let upstream = RawUpstream::start(move |mut conn| {
         let tell = tell.clone();
@@ -194,7 +194,7 @@ async fn a_client_that_goes_away_ends_its_request() {
 }
 
 #[tokio::test]
-async fn what_follows_a_refused_request_is_not_read_as_another() {
+async fn data_after_a_rejected_request_is_not_a_request() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(proxy_to(upstream.url()));
     for refused in [
@@ -216,7 +216,7 @@ async fn what_follows_a_refused_request_is_not_read_as_another() {
 }
 
 #[tokio::test]
-async fn a_204_a_304_and_a_head_have_no_body_and_the_connection_goes_on() {
+async fn responses_without_a_body_keep_the_connection() {
     let upstream = TestUpstream::with(|req| async move {
         let status = match req.path() {
             "/204" => 204,
@@ -260,7 +260,7 @@ async fn a_204_a_304_and_a_head_have_no_body_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_before_the_answer_has_an_access_record_with_499() {
+async fn records_early_disconnects_with_499() {
     let upstream = RawUpstream::silent();
     let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let mut conn = Conn::open(process.addr()).await;
@@ -277,4 +277,93 @@ async fn a_client_that_leaves_before_the_answer_has_an_access_record_with_499() 
         (&"dgate::access".into(), &499.into(), &"all".into()),
         "{line}"
     );
+}
+
+/// Responds to an upload after its head, and never reads the rest.
+fn refusing_early() -> RawUpstream {
+    RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 2\r\n\r\nno")
+            .await?;
+        conn.stall().await
+    })
+}
+
+#[tokio::test]
+async fn early_responses_reach_clients_that_read_late() {
+    let upstream = refusing_early();
+    let mut bundle = proxy_to(upstream.url());
+    let limited =
+        json!({"name": "small", "paths": ["/small"], "service": "svc", "max_body": "1KiB"});
+    bundle["routes"].as_array_mut().unwrap().push(limited);
+    let gateway = TestGateway::start(bundle);
+    // More than all buffers together can hold.
+    let body = vec![b'x'; 8 << 20];
+    for (path, status) in [("/", 401), ("/small", 413), ("/", 401), ("/small", 413)] {
+        let mut conn = Conn::open(gateway.addr()).await;
+        let length = body.len();
+        conn.send(format!(
+            "POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n"
+        ))
+        .await;
+        conn.send(&body).await;
+        let answer = conn.read_response().await;
+        assert_eq!(
+            (answer.status, answer.header("connection")),
+            (status, Some("close"))
+        );
+    }
+}
+
+#[tokio::test]
+async fn connections_stay_open_after_short_unread_uploads() {
+    let upstream = refusing_early();
+    let gateway = TestGateway::start(proxy_to(upstream.url()));
+    let mut conn = Conn::open(gateway.addr()).await;
+    for length in [1, 10_000] {
+        let head = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n");
+        conn.send(head).await;
+        let answer = conn.read_response().await;
+        assert_eq!((answer.status, answer.header("connection")), (401, None));
+        conn.send(vec![b'x'; length]).await;
+    }
+    conn.send(GET).await;
+    assert_eq!(conn.read_response().await.status, 401);
+}
+
+#[tokio::test]
+async fn delivers_requests_of_clients_that_close_at_once() {
+    let upstream = TestUpstream::echo();
+    let gateway = TestGateway::start(proxy_to(upstream.url()));
+    for _ in 0..20 {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nlog")
+            .await;
+        drop(conn);
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(GET).await;
+        drop(conn);
+    }
+    poll_until(DEADLINE, "all requests", async || {
+        let requests = upstream.requests();
+        requests.len() == 40 && requests.iter().all(|request| request.complete)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn half_closed_clients_get_their_response() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        // Long enough for the gateway to check whether the client is still there.
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        conn.write("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+            .await
+    });
+    let gateway = TestGateway::start(proxy_to(upstream.url()));
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(GET).await;
+    conn.finish().await;
+    let answer = conn.read_response().await;
+    assert_eq!((answer.status, answer.text().as_str()), (200, "ok"));
 }

@@ -1,16 +1,19 @@
-//! The one write path with a store beneath it: what is there after a restart or a kill, documents, secrets, the
-//! history, and what damaged, full or read-only storage does.
+//! Tests of the control plane with a store: restarts and kills, documents, secrets, the history, and damaged, full or
+//! read-only storage.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
+mod beginning;
 mod concurrent;
 mod disk;
 mod documents;
+mod folder;
 mod ledger;
 mod restart;
 mod restorable;
 mod secrets;
 mod stale;
+mod upgrade;
 
 use std::net::SocketAddr;
 
@@ -19,12 +22,12 @@ use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 
-/// A gateway in a process, with its state in `data` of its directory.
+/// A gateway process that stores its state in `data` of its directory.
 fn stored(bundle: Value) -> Process {
     configured(bundle, json!({}))
 }
 
-/// The same with further fields of `storage`.
+/// Like [`stored`], with further fields of `storage`.
 fn configured(bundle: Value, storage: Value) -> Process {
     let mut config = json!({"storage": {"path": "data"}, "proxy": {"workers": 1}});
     for (name, value) in storage.as_object().unwrap() {
@@ -34,12 +37,12 @@ fn configured(bundle: Value, storage: Value) -> Process {
     Process::start(config)
 }
 
-/// The next process in the same directory.
+/// Starts the next process in the same directory.
 fn again(place: Place) -> Process {
     place.serve(&[])
 }
 
-/// One call that must be answered with this status.
+/// Sends a request that must get this status.
 async fn ask(
     admin: SocketAddr,
     method: &str,

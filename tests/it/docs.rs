@@ -1,8 +1,10 @@
-//! The parts of `docs/` that are written by the code: field references from the schemas, and the
-//! codes of errors. They stand between `<!-- generated: NAME -->` and `<!-- end -->`; this test
-//! compares them, and writes them when `UPDATE_DOCS=1` is set.
+//! Generates parts of `docs/` from the code: field tables from the schemas, and the list of error codes. They are
+//! between `<!-- generated: NAME -->` and `<!-- end -->`. This test compares them, and updates them if `UPDATE_DOCS=1`
+//! is set.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+mod examples;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,10 +13,11 @@ use std::path::{Path, PathBuf};
 use dgate::config::{Config, schema_of};
 use dgate::resource::Kind;
 use dgate::{DGate, ErrorKind};
+use dgate_tests::process::Place;
 use serde_json::{Map, Value};
 
 #[test]
-fn the_field_reference_is_that_of_the_schemas() {
+fn field_tables_match_the_schemas() {
     let mut parts = vec![("config", table(&schema_of::<Config>()))];
     for kind in Kind::ALL {
         parts.push((kind.singular(), table(&kind.schema())));
@@ -23,20 +26,20 @@ fn the_field_reference_is_that_of_the_schemas() {
 }
 
 #[tokio::test]
-async fn every_plugin_of_the_binary_has_its_page() {
+async fn all_plugins_have_a_page() {
     let gateway = DGate::builder().build().await.unwrap();
     let registry = gateway.control().registry();
-    let mut index = "| plugin | what it does |\n| --- | --- |\n".to_owned();
+    let mut index = "| Plugin | Purpose |\n| --- | --- |\n".to_owned();
     for plugin in registry.names().filter_map(|name| registry.get(name)) {
         let (name, schema) = (plugin.name(), plugin.schema());
         let summary = schema["description"].as_str().unwrap().replace('\n', " ");
         writeln!(index, "| [`{name}`](plugins/{name}.md) | {summary} |").unwrap();
         let hooks: Vec<_> = plugin.hooks().names().map(|h| format!("`{h}`")).collect();
         let hooks = match hooks.as_slice() {
-            [] => "A layer of its own, without hooks.".to_owned(),
+            [] => "This plugin is a layer and has no hooks.".to_owned(),
             hooks => format!("Hooks: {}.", hooks.join(", ")),
         };
-        let page = format!("{summary}\n\n{}\n\n{hooks}", table(schema));
+        let page = format!("{}\n\n{hooks}", table(schema));
         let readme = format!("../plugins/dgate-plugin-{name}/README.md");
         check(&readme, &[("plugin", page.clone())]);
         check(&format!("plugins/{name}.md"), &[("plugin", page)]);
@@ -50,8 +53,8 @@ async fn every_plugin_of_the_binary_has_its_page() {
 }
 
 #[test]
-fn the_list_of_error_codes_is_that_of_the_code() {
-    let mut text = "| status | code | source | says |\n| --- | --- | --- | --- |\n".to_owned();
+fn error_codes_match_the_code() {
+    let mut text = "| Status | Code | Source | Meaning |\n| --- | --- | --- | --- |\n".to_owned();
     for kind in ErrorKind::ALL {
         let (status, code, source) = (kind.status(), kind.code(), kind.origin().as_str());
         writeln!(
@@ -65,7 +68,23 @@ fn the_list_of_error_codes_is_that_of_the_code() {
     check("operations.md", &[("errors", text.trim_end().to_owned())]);
 }
 
-/// Compares the generated parts of a page, or writes them.
+#[test]
+fn the_example_for_a_public_gateway_is_valid() {
+    let page = fs::read_to_string(docs().join("operations.md")).unwrap();
+    let (_, section) = page.split_once("## Before you go public").unwrap();
+    let (_, example) = section.split_once("```yaml\n").unwrap();
+    let (example, _) = example.split_once("```").unwrap();
+    let made = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
+    let done = Place::new()
+        .file("dgate.yaml", example)
+        .file("shop.pem", &made.cert.pem())
+        .file("shop.key", &made.signing_key.serialize_pem())
+        .run(&["check", "dgate.yaml"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert!(!done.stderr.contains("warning"), "{done:?}");
+}
+
+/// Compares the generated parts of a page, or updates them.
 fn check(page: &str, parts: &[(&str, String)]) {
     let path = docs().join(page);
     let is = fs::read_to_string(&path).unwrap_or_else(|error| panic!("docs/{page}: {error}"));
@@ -85,7 +104,7 @@ fn check(page: &str, parts: &[(&str, String)]) {
     }
     assert!(
         is == should,
-        "docs/{page} is not what the code says: UPDATE_DOCS=1 cargo test -p dgate-tests docs"
+        "docs/{page} is outdated: UPDATE_DOCS=1 cargo test -p dgate-tests docs"
     );
 }
 
@@ -93,9 +112,10 @@ fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")
 }
 
-/// The fields of an object, those of the objects in it too, one a row.
+/// A table with one row per field, including the fields of nested objects.
 fn table(schema: &Value) -> String {
-    let mut rows = "| field | type | default | |\n| --- | --- | --- | --- |\n".to_owned();
+    let mut rows =
+        "| Field | Type | Default | Description |\n| --- | --- | --- | --- |\n".to_owned();
     fields(schema, schema, "", &mut rows);
     rows.trim_end().to_owned()
 }
@@ -105,7 +125,7 @@ fn fields(root: &Value, object: &Value, prefix: &str, rows: &mut String) {
         let names = object["required"].as_array();
         names.is_some_and(|names| names.iter().any(|n| n == name))
     };
-    for (name, field) in properties(object) {
+    for (name, field) in properties(object).filter(|(_, field)| field["readOnly"] != true) {
         let resolved = inner(root, field);
         let default = default(field, resolved, required(name));
         let words = field["description"]
@@ -118,12 +138,13 @@ fn fields(root: &Value, object: &Value, prefix: &str, rows: &mut String) {
             words
         };
         let path = format!("{prefix}{name}");
-        writeln!(
-            rows,
-            "| `{path}` | {} | {default} | {words} |",
-            type_of(root, field)
-        )
-        .unwrap();
+        let kind = type_of(root, field);
+        let row = format!("| `{path}` | {kind} | {default} | {words} |\n");
+        // One that several alternatives have.
+        if rows.contains(&row) {
+            continue;
+        }
+        rows.push_str(&row);
         let item = inner(root, &resolved["items"]);
         if !is_plugin(item) {
             fields(root, resolved, &format!("{path}."), rows);
@@ -134,7 +155,7 @@ fn fields(root: &Value, object: &Value, prefix: &str, rows: &mut String) {
     }
 }
 
-/// The description without a sentence on the default, which has a column of its own.
+/// The description without the sentence about the default, which has its own column.
 fn without_default(words: &str) -> String {
     let sentences = words.split_inclusive(". ");
     let kept: String = sentences.filter(|s| !s.starts_with("Default")).collect();
@@ -155,12 +176,12 @@ fn choices(schema: &Value) -> impl Iterator<Item = &Value> {
     all.flatten()
 }
 
-/// The entries of `plugins` have a page of their own.
+/// Whether this is an entry of `plugins`, which have their own pages.
 fn is_plugin(item: &Value) -> bool {
     item["description"] == "A plugin by name, with its configuration."
 }
 
-/// What a reference, or a choice between something and nothing, stands for.
+/// Resolves a reference, or an optional value.
 fn inner<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     if let Some(reference) = schema["$ref"].as_str() {
         return inner(
@@ -223,8 +244,8 @@ fn word(root: &Value, shape: &Value) -> String {
         .filter_map(Value::as_str)
         .find(|kind| *kind != "null");
     match kind {
-        Some("string") => "text".to_owned(),
-        Some("boolean") => "true or false".to_owned(),
+        Some("string") => "string".to_owned(),
+        Some("boolean") => "boolean".to_owned(),
         Some("array") if is_plugin(inner(root, &shape["items"])) => {
             "list of [plugins](plugins.md)".to_owned()
         }
@@ -252,7 +273,7 @@ fn default(field: &Value, shape: &Value, required: bool) -> String {
     }
     match field.get("default") {
         Some(Value::Null) => return String::new(),
-        // Said field by field, below.
+        // The defaults of the fields are listed below.
         Some(Value::Object(fields)) if !fields.is_empty() => return String::new(),
         Some(Value::Array(items)) => {
             let items: Vec<_> = items.iter().map(literal).collect();
@@ -265,7 +286,7 @@ fn default(field: &Value, shape: &Value, required: bool) -> String {
         Some(value) => return literal(value),
         None => {}
     }
-    // Fields that are left out when written have their type's own default.
+    // Omitted fields have the default of their type.
     match shape["type"].as_str() {
         Some("boolean") => "`false`".to_owned(),
         Some("array") => "`[]`".to_owned(),

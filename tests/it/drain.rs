@@ -1,13 +1,13 @@
-//! SIGTERM: what is in flight finishes, nothing new begins, and it ends in time.
+//! Tests of SIGTERM: requests in flight finish, new ones are refused, and the process ends in time.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use dgate_tests::client::{Conn, DEADLINE, poll_until};
-use dgate_tests::gateway::proxy_to;
-use dgate_tests::process::{PATIENCE, Process};
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::process::{PATIENCE, Place, Process};
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 
 const GET: &str = "GET /held HTTP/1.1\r\nHost: h\r\n\r\n";
 
-/// An upstream that answers `/held` when it gets a permit, and everything else at once.
+/// An upstream that responds to `/held` when it gets a permit, and to all other requests immediately.
 fn holding() -> (TestUpstream, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
     let held = gate.clone();
@@ -56,7 +56,7 @@ async fn requests_in_flight_finish_and_new_connections_are_refused() {
     let mut conn = Conn::open(process.addr()).await;
     conn.send(GET).await;
     in_flight(&upstream, 1).await;
-    // A connection to the Admin API that stays: new ones come in too.
+    // A kept connection to the Admin API, which also accepts new connections.
     let mut admin = Conn::open(process.admin_addr()).await;
     let ready = "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n";
     admin.send(ready).await;
@@ -83,7 +83,7 @@ async fn requests_in_flight_finish_and_new_connections_are_refused() {
 }
 
 #[tokio::test]
-async fn it_waits_no_longer_than_shutdown_timeout() {
+async fn waits_at_most_for_shutdown_timeout() {
     let (upstream, _gate) = holding();
     let mut process = Process::start(
         json!({"proxy": {"shutdown_timeout": "300ms"}, "resources": proxy_to(upstream.url())}),
@@ -113,12 +113,12 @@ async fn idle_connections_close_at_once() {
     for mut conn in idle {
         assert_eq!(conn.read_to_close().await, b"");
     }
-    // Far less than the default of `shutdown_timeout`.
+    // Much shorter than the default of `shutdown_timeout`.
     assert_eq!(process.wait(Duration::from_secs(15)), Some(0));
 }
 
 #[tokio::test]
-async fn a_connection_accepted_before_the_drain_gets_its_first_answer() {
+async fn connections_accepted_before_the_shutdown_get_a_response() {
     let (upstream, gate) = holding();
     let mut process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let mut held = Conn::open(process.addr()).await;
@@ -161,7 +161,7 @@ async fn http2_gets_goaway_and_its_streams_finish() {
         .collect();
     in_flight(&upstream, 3).await;
     process.signal("TERM");
-    // Seen by this client as the end of what it may send.
+    // This client sees GOAWAY as an error when it sends a request.
     poll_until(DEADLINE, "GOAWAY", async || {
         h2.send_request(get("/more")).await.is_err()
     })
@@ -179,7 +179,29 @@ async fn http2_gets_goaway_and_its_streams_finish() {
 }
 
 #[tokio::test]
-async fn a_tunnel_whose_client_stopped_reading_does_not_outlast_shutdown_timeout() {
+async fn http2_clients_can_read_the_end_of_responses_late() {
+    let upstream =
+        TestUpstream::with(|_| async { http::Response::new(Body::from(vec![b'x'; 10_000])) });
+    let mut gateway = TestGateway::start(proxy_to(upstream.url()));
+    let stream = TcpStream::connect(gateway.addr()).await.unwrap();
+    let (mut h2, conn) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(1000u32)
+        .handshake(TokioIo::new(stream))
+        .await
+        .unwrap();
+    tokio::spawn(conn);
+    let request = http::Request::get("http://h/").body(Body::empty()).unwrap();
+    let answer = h2.send_request(request).await.unwrap();
+    gateway.drain(DEADLINE);
+    // The client takes longer than a drain waits for connections without a stream.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    assert_eq!(body.len(), 10_000);
+    gateway.wait();
+}
+
+#[tokio::test]
+async fn tunnels_of_stalled_clients_end_with_shutdown_timeout() {
     let (tell, full) = tokio::sync::oneshot::channel();
     let tell = Arc::new(Mutex::new(Some(tell)));
     let upstream = RawUpstream::start(move |mut conn| {
@@ -188,7 +210,7 @@ async fn a_tunnel_whose_client_stopped_reading_does_not_outlast_shutdown_timeout
             conn.read_head().await?;
             conn.write("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
                 .await?;
-            // Binary frames, until the buffers on the way are full and nothing goes on.
+            // Sends binary frames until the buffers are full.
             let frame = [&[0x82, 126, 0xff, 0xff], &[b'x'; 0xffff][..]].concat();
             let stalled = Duration::from_millis(500);
             while let Ok(sent) = tokio::time::timeout(stalled, conn.write(&frame)).await {
@@ -209,7 +231,60 @@ async fn a_tunnel_whose_client_stopped_reading_does_not_outlast_shutdown_timeout
     assert_eq!(conn.read_head().await.status, 101);
     tokio::time::timeout(PATIENCE, full).await.unwrap().unwrap();
     process.signal("TERM");
-    // About five seconds, and some for a loaded machine: without an end by force it is a minute.
+    // It takes about five seconds, and more on a busy machine. Without a forced end, it would take a minute.
     assert_eq!(process.wait(Duration::from_secs(8)), Some(0));
     drop(conn);
+}
+
+#[tokio::test]
+async fn a_new_process_serves_while_the_old_one_finishes_a_stream() {
+    let next = Arc::new(Semaphore::new(1));
+    let events = next.clone();
+    let upstream = RawUpstream::start(move |mut conn| {
+        let events = events.clone();
+        async move {
+            let head = conn.read_head().await?;
+            if !head.starts_with("GET /events") {
+                conn.write("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+                    .await?;
+                return conn.hold().await;
+            }
+            conn.write("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+                .await?;
+            loop {
+                events.acquire().await.unwrap().forget();
+                conn.write("5\r\nevent\r\n").await?;
+            }
+        }
+    });
+    let mut old =
+        Process::start(json!({"storage": {"path": "data"}, "resources": proxy_to(upstream.url())}));
+    let mut stream = Conn::open(old.addr()).await;
+    stream.send("GET /events HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(stream.read_head().await.status, 200);
+    let event = b"5\r\nevent\r\n";
+    assert_eq!(stream.read_exact(event.len()).await, event);
+
+    old.signal("TERM");
+    refuses(&old).await;
+    // Uses the same addresses and the stored resources.
+    let config = json!({
+        "version": 1,
+        "log": {"format": "json"},
+        "storage": {"path": old.place().path().join("data")},
+        "proxy": {"listen": old.addr().to_string()},
+        "admin": {"listen": old.admin_addr().to_string()},
+        "resources": proxy_to(upstream.url()),
+    });
+    let new = Place::new()
+        .file("dgate.yaml", &config.to_string())
+        .serve(&[]);
+    assert_eq!(get(new.addr(), "/").await.status, 200);
+    assert_eq!(get(new.admin_addr(), "/readyz").await.status, 200);
+    assert!(old.is_running());
+    next.add_permits(1);
+    assert_eq!(stream.read_exact(event.len()).await, event);
+    drop(stream);
+    next.add_permits(10);
+    assert_eq!(old.wait(PATIENCE), Some(0));
 }

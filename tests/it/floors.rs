@@ -1,9 +1,8 @@
-//! The floors of `docs/architecture.md`, enforced on the sources: an arrow (a path to another
-//! module) points to its own floor or below, layers do not know each other, core knows nothing of
-//! what surrounds it, and every file says what it is.
+//! Checks the floors of `docs/architecture.md` in the sources. A module may only use modules on the same floor or
+//! below, layers do not use each other, the core does not depend on the rest, and every file starts with a description.
 //!
-//! Paths are read from the text, without comments, strings and what is `#[cfg(test)]`; names that a
-//! `use` hands on are followed to where they come from, so a re-export is no way around a floor.
+//! Paths are read from the text without comments, strings and `#[cfg(test)]` items. Re-exported names are traced to
+//! their origin, so a re-export cannot bypass a floor.
 
 mod paths;
 
@@ -13,49 +12,54 @@ use std::path::{Path, PathBuf};
 
 use paths::{blanked, is_word, paths_in, use_tree, without_tests, words};
 
-/// Lowest first. Modules of one floor may know each other, except the files of `layer`.
+/// Lowest floor first. Modules on the same floor may use each other, except for the files of `layer`.
 const CORE: &[&[&str]] = &[
     &[
-        "batch", "body", "consumer", "error", "exchange", "key", "metrics", "target", "units",
+        "alive", "batch", "body", "consumer", "error", "exchange", "key", "metrics", "pem",
+        "quota", "target", "units",
     ],
-    &["authenticate", "pipeline", "reply"],
+    &["authenticate", "password", "pipeline", "reply"],
     &["layer"],
     &["hook", "plugin", "registry", "transform"],
-    &["upstream"],
+    &["jwt", "upstream"],
 ];
 
-/// All of it above all of core.
+/// All of these are above the core.
 const GATEWAY: &[&[&str]] = &[
     &["resource", "config"],
     &["js"],
     &["snapshot"],
-    &["store", "control"],
-    &["cluster", "server", "admin", "gateway", "plugins"],
+    &["store", "ledger"],
+    &["control"],
+    &["cluster", "server", "plugins"],
+    &["gateway"],
+    &["admin"],
+    &["start"],
     &["cli"],
     &["main"],
 ];
 
-/// What `dgate-core` must not depend on, by the start of the name.
+/// Dependencies that `dgate-core` must not have, by the start of their names.
 const HEAVY: &[&str] = &["rquickjs", "swc", "sled", "openraft", "clap"];
 
 #[test]
-fn core_points_down_the_floors() {
+fn core_respects_the_floors() {
     assert_none(Tree::read("dgate/core/src", "dgate_core", CORE, 0).violations());
 }
 
 #[test]
-fn the_gateway_points_down_the_floors() {
+fn gateway_respects_the_floors() {
     assert_none(Tree::read("dgate/src", "dgate", GATEWAY, CORE.len()).violations());
 }
 
 #[test]
-fn core_depends_on_nothing_heavy() {
+fn core_has_no_heavy_dependencies() {
     let manifest = text_of(&root().join("dgate/core/Cargo.toml"));
     assert_none(heavy_in(&manifest));
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn all_files_have_a_description() {
     let mut silent = Vec::new();
     for folder in ["dgate", "dgate-macros", "plugins", "examples", "tests"] {
         for path in sources(&root().join(folder)) {
@@ -70,23 +74,23 @@ fn every_file_says_what_it_is() {
     assert_none(silent);
 }
 
-/// The modules of one crate and what is wrong with their arrows.
+/// The modules of a crate and the violations.
 struct Tree {
-    /// Where the sources lie, for the messages.
+    /// The folder of the sources, for messages.
     folder: String,
-    /// The name under which the crate's own paths may also start.
+    /// The name of the crate, which may also start a path.
     name: &'static str,
     floors: HashMap<&'static str, usize>,
-    /// By module path; the root is the empty one.
+    /// By module path. The root has an empty path.
     modules: BTreeMap<Vec<String>, Module>,
 }
 
 struct Module {
     file: String,
     code: String,
-    /// What a `use` brings into it, by its name here.
+    /// The names that `use` statements bring into the module, with their origins.
     names: HashMap<String, Vec<String>>,
-    /// Whether it hands on a whole other crate, so that names may come from there.
+    /// Whether it re-exports another crate completely, so that names may come from there.
     opens_another_crate: bool,
 }
 
@@ -136,9 +140,9 @@ impl Tree {
     fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (from, module) in &self.modules {
-            // lib.rs declares and hands on: it stands above every floor.
+            // lib.rs declares and re-exports modules, so it is above all floors.
             let Some(first) = from.first() else { continue };
-            // `#[cfg(test)] mod tests;`, in a file of its own.
+            // The file of a `#[cfg(test)] mod tests;`.
             if from.iter().any(|name| name == "tests") {
                 continue;
             }
@@ -188,8 +192,7 @@ impl Tree {
         }
     }
 
-    /// The path from the root, or `None` if it leaves the crate. Modules written inside a file
-    /// count as the file.
+    /// The path from the root, or `None` if it is outside the crate. Inline modules belong to their file.
     fn absolute(&self, from: &[String], path: &[String]) -> Option<Vec<String>> {
         let supers = path.iter().take_while(|s| *s == "super").count();
         let (base, rest) = match &path[0][..] {
@@ -309,7 +312,7 @@ fn assert_none(violations: Vec<String>) {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
-// The check itself, on trees made for it: one that never fires would look the same as a clean tree.
+// Tests of the check itself, because a check that never fails would look like clean code.
 
 fn violations_in(files: &[(&str, &str)]) -> Vec<String> {
     let lib = (
@@ -339,7 +342,7 @@ fn violations_in(files: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn the_check_sees_an_arrow_up() {
+fn check_detects_upward_uses() {
     for (file, text) in [
         ("error.rs", "use crate::layer::Key;"),
         (
@@ -370,7 +373,7 @@ fn the_check_sees_an_arrow_up() {
 }
 
 #[test]
-fn the_check_lets_pass_what_points_down() {
+fn check_accepts_downward_uses() {
     for (file, text) in [
         (
             "error.rs",
@@ -405,7 +408,7 @@ fn the_check_lets_pass_what_points_down() {
 }
 
 #[test]
-fn the_check_says_where() {
+fn check_reports_positions() {
     let found = violations_in(&[(
         "error.rs",
         "//! An error.\n\n/* a\n */ use crate::hook::Hooks;\n",
@@ -417,7 +420,7 @@ fn the_check_says_where() {
 }
 
 #[test]
-fn the_check_sees_a_heavy_dependency() {
+fn check_detects_heavy_dependencies() {
     let manifest =
         "[dependencies]\nbytes.workspace = true\nclap = \"4\"\nswc_core.workspace = true\n";
     assert_eq!(heavy_in(manifest).len(), 2);

@@ -1,4 +1,4 @@
-//! What an upstream is told of the client and what the client gets back, through the whole gateway.
+//! Tests of the forwarded headers of requests and responses, in a whole gateway.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -7,7 +7,7 @@ use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
 use serde_json::{Value, json};
 
-/// Sends a GET with these header lines after `Host: shop.test`; what the upstream saw of it.
+/// Sends a GET request with these headers after `Host: shop.test`. Returns the request that the upstream got.
 async fn seen(gateway: &TestGateway, upstream: &TestUpstream, headers: &str) -> RecordedRequest {
     let head = format!("GET /x HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n");
     let answer = ask(gateway.addr(), head).await;
@@ -30,7 +30,7 @@ const LIES: &str = "X-Forwarded-For: 203.0.113.7\r\nX-Forwarded-Proto: https\r\n
                     X-Forwarded-Port: 666\r\nForwarded: for=203.0.113.7\r\n";
 
 #[tokio::test]
-async fn an_untrusted_peer_is_told_of_as_it_is() {
+async fn describes_untrusted_peers_by_their_connection() {
     let (upstream, gateway) = world(json!({}));
     for headers in [
         "",
@@ -44,6 +44,7 @@ async fn an_untrusted_peer_is_told_of_as_it_is() {
             ("x-forwarded-proto", "http"),
             ("x-forwarded-host", "shop.test"),
             ("x-forwarded-port", &*port),
+            ("x-real-ip", "127.0.0.1"),
         ] {
             assert_eq!(all(&seen, name), [value], "{name} with {headers:?}");
         }
@@ -52,7 +53,7 @@ async fn an_untrusted_peer_is_told_of_as_it_is() {
 }
 
 #[tokio::test]
-async fn no_x_forwarded_field_of_an_untrusted_peer_goes_on() {
+async fn removes_x_forwarded_headers_of_untrusted_peers() {
     let (upstream, gateway) = world(json!({}));
     let headers = "X-Forwarded-User: root\r\nX-Forwarded-Prefix: /admin\r\nX-Forward: kept\r\n";
     let seen = seen(&gateway, &upstream, headers).await;
@@ -63,7 +64,7 @@ async fn no_x_forwarded_field_of_an_untrusted_peer_goes_on() {
 }
 
 #[tokio::test]
-async fn no_other_spelling_of_an_untrusted_peer_goes_on() {
+async fn removes_other_spellings_of_untrusted_peers() {
     let (upstream, gateway) = world(json!({}));
     let headers = "x_forwarded_for: 10.0.0.1\r\nX-Forwarded_Proto: https\r\n";
     let seen = seen(&gateway, &upstream, headers).await;
@@ -72,9 +73,87 @@ async fn no_other_spelling_of_an_untrusted_peer_goes_on() {
     }
 }
 
-/// Behind a proxy that adds to `X-Forwarded-For` whom it has the request from.
 #[tokio::test]
-async fn no_client_of_a_trusted_proxy_chooses_its_address() {
+async fn removes_claimed_addresses_and_schemes_of_untrusted_peers() {
+    let (upstream, gateway) = world(json!({}));
+    let names = [
+        "X-Real-IP",
+        "x_real_ip",
+        "X-Client-IP",
+        "True-Client-IP",
+        "True_Client_IP",
+        "CF-Connecting-IP",
+        "X-Cluster-Client-IP",
+        "Fastly-Client-IP",
+        "Client-IP",
+        "Forwarded-For",
+        "X-Forwarded",
+        "Front-End-Https",
+    ];
+    let lines: String = (names.iter())
+        .map(|name| format!("{name}: 203.0.113.66\r\n"))
+        .collect();
+    let seen = seen(&gateway, &upstream, &lines).await;
+    for (name, value) in &seen.headers {
+        assert_ne!(value, "203.0.113.66", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn understands_all_usual_headers_of_trusted_proxies() {
+    let (upstream, gateway) = world(json!({"proxy": {"trusted_proxies": ["127.0.0.0/8"]}}));
+    let own = gateway.addr().port().to_string();
+    for (lines, proto, port, real_ip) in [
+        (
+            "X-Forwarded-For: 203.0.113.7\r\n",
+            "http",
+            &*own,
+            "203.0.113.7",
+        ),
+        ("X-Forwarded-Proto: https\r\n", "https", "443", "127.0.0.1"),
+        ("X-Forwarded-Proto: wss\r\n", "https", "443", "127.0.0.1"),
+        (
+            "X-Forwarded-Proto: https, http\r\n",
+            "https",
+            "443",
+            "127.0.0.1",
+        ),
+        ("X-Forwarded-Proto: http\r\n", "http", "80", "127.0.0.1"),
+        (
+            "X-Forwarded-Proto: https\r\nX-Forwarded-Host: shop.test:8443\r\n",
+            "https",
+            "8443",
+            "127.0.0.1",
+        ),
+        (
+            "X-Forwarded-Proto: https\r\nX-Forwarded-Port: 444\r\n",
+            "https",
+            "444",
+            "127.0.0.1",
+        ),
+        ("X-Real-IP: 203.0.113.8\r\n", "http", &*own, "203.0.113.8"),
+        (
+            "X-Real-IP: 203.0.113.8\r\nX-Forwarded-For: 203.0.113.7\r\n",
+            "http",
+            &*own,
+            "203.0.113.7",
+        ),
+    ] {
+        let seen = seen(&gateway, &upstream, lines).await;
+        assert_eq!(all(&seen, "x-forwarded-proto"), [proto], "{lines}");
+        assert_eq!(all(&seen, "x-forwarded-port"), [port], "{lines}");
+        assert_eq!(all(&seen, "x-real-ip"), [real_ip], "{lines}");
+    }
+    let lies = "X_Forwarded_For: 10.0.0.1\r\nX-Real_IP: 10.0.0.1\r\n";
+    let seen = seen(&gateway, &upstream, lies).await;
+    for (name, value) in &seen.headers {
+        assert_ne!(value, "10.0.0.1", "{name}");
+    }
+}
+
+/// The proxy appends the address of its client to `X-Forwarded-For`.
+#[tokio::test]
+async fn clients_of_trusted_proxies_cannot_choose_their_address() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = json!([
@@ -109,7 +188,7 @@ async fn no_client_of_a_trusted_proxy_chooses_its_address() {
 }
 
 #[tokio::test]
-async fn a_trusted_peer_is_believed() {
+async fn uses_headers_of_trusted_peers() {
     let (upstream, gateway) = world(json!({"proxy": {"trusted_proxies": ["127.0.0.0/8"]}}));
     let seen = seen(&gateway, &upstream, LIES).await;
     assert_eq!(all(&seen, "x-forwarded-for"), ["203.0.113.7, 127.0.0.1"]);
@@ -119,7 +198,17 @@ async fn a_trusted_peer_is_believed() {
 }
 
 #[tokio::test]
-async fn via_names_this_hop_after_earlier_ones() {
+async fn takes_the_port_from_the_first_forwarded_host() {
+    let (upstream, gateway) = world(json!({"proxy": {"trusted_proxies": ["127.0.0.0/8"]}}));
+    for (hosts, port) in [("a.test:8443, b.test", "8443"), ("a.test,b.test:81", "443")] {
+        let lines = format!("X-Forwarded-Proto: https, http\r\nX-Forwarded-Host: {hosts}\r\n");
+        let seen = seen(&gateway, &upstream, &lines).await;
+        assert_eq!(all(&seen, "x-forwarded-port"), [port], "{hosts}");
+    }
+}
+
+#[tokio::test]
+async fn via_lists_this_hop_last() {
     let (upstream, gateway) = world(json!({}));
     let first = seen(&gateway, &upstream, "Via: 1.0 fred\r\n").await;
     let hops = all(&first, "via").join(", ");
@@ -135,7 +224,7 @@ async fn via_names_this_hop_after_earlier_ones() {
 }
 
 #[tokio::test]
-async fn a_request_that_comes_round_again_is_a_508() {
+async fn request_loops_are_a_508() {
     let gateway = TestGateway::start(json!({}));
     gateway.apply(proxy_to(gateway.url())).await;
     let answer = ask(gateway.addr(), "GET /round HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -146,7 +235,7 @@ async fn a_request_that_comes_round_again_is_a_508() {
 }
 
 #[tokio::test]
-async fn a_request_id_is_taken_over_or_made() {
+async fn keeps_or_creates_the_request_id() {
     let (upstream, gateway) = world(json!({}));
     let mut ids = Vec::new();
     for _ in 0..3 {
@@ -163,7 +252,7 @@ async fn a_request_id_is_taken_over_or_made() {
 }
 
 #[tokio::test]
-async fn a_trace_is_continued_or_begun() {
+async fn continues_or_starts_a_trace() {
     let (upstream, gateway) = world(json!({}));
     let parts = |seen: &RecordedRequest| -> Vec<String> {
         let value = seen.header("traceparent").unwrap();
@@ -190,7 +279,7 @@ async fn a_trace_is_continued_or_begun() {
 }
 
 #[tokio::test]
-async fn hop_by_hop_headers_stay_behind_on_both_sides() {
+async fn removes_hop_by_hop_headers_in_both_directions() {
     let upstream = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\nX-Public: 2\r\n\
          Set-Cookie: a=1; Path=/\r\nSet-Cookie: b=2, 3\r\nContent-Length: 1\r\n\r\nh",
@@ -223,7 +312,7 @@ async fn hop_by_hop_headers_stay_behind_on_both_sides() {
 }
 
 #[tokio::test]
-async fn host_is_the_services_unless_it_is_to_be_kept() {
+async fn sends_the_host_of_the_service_or_the_original_one() {
     let upstream = TestUpstream::echo();
     let urls = [upstream.url()];
     let gateway = TestGateway::start(json!({
@@ -243,7 +332,7 @@ async fn host_is_the_services_unless_it_is_to_be_kept() {
         ("/route-hosted", "shop.test:8443"),
         ("/route-plain", &*own),
     ] {
-        // An absolute target says the same as Host.
+        // An absolute target has the same meaning as Host.
         for target in [path.to_owned(), format!("http://shop.test:8443{path}")] {
             let answer = ask(
                 gateway.addr(),
@@ -262,7 +351,7 @@ async fn host_is_the_services_unless_it_is_to_be_kept() {
 }
 
 #[tokio::test]
-async fn response_headers_are_on_every_answer() {
+async fn adds_response_headers_to_every_response() {
     let dead = ClosedPort::new();
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
@@ -292,7 +381,7 @@ async fn response_headers_are_on_every_answer() {
 }
 
 #[tokio::test]
-async fn an_error_is_a_problem_that_tells_nothing_of_the_inside() {
+async fn problem_documents_reveal_no_internal_details() {
     let dead = ClosedPort::new();
     let mut bundle = proxy_to(format!("http://{}", dead.addr()));
     bundle["routes"][0]["paths"] = json!(["/dead"]);
@@ -334,7 +423,7 @@ async fn an_error_is_a_problem_that_tells_nothing_of_the_inside() {
 }
 
 #[tokio::test]
-async fn an_upstream_slower_than_the_request_timeout_is_a_504() {
+async fn slow_upstreams_are_a_504() {
     let upstream = RawUpstream::silent();
     let mut bundle = proxy_to(upstream.url());
     bundle["services"][0]["timeouts"] = json!({"request": "200ms"});
@@ -347,7 +436,7 @@ async fn an_upstream_slower_than_the_request_timeout_is_a_504() {
 }
 
 #[tokio::test]
-async fn an_answer_in_a_transfer_coding_besides_chunked_is_a_502() {
+async fn unsupported_transfer_codings_are_a_502() {
     let upstream = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
     );
@@ -358,7 +447,7 @@ async fn an_answer_in_a_transfer_coding_besides_chunked_is_a_502() {
 }
 
 #[tokio::test]
-async fn an_answer_that_declares_a_length_beside_its_chunks_is_whole() {
+async fn ignores_content_length_of_chunked_responses() {
     for length in [4, 100] {
         let upstream = RawUpstream::answering(format!(
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nContent-Length: {length}\r\n\r\n\
@@ -368,4 +457,19 @@ async fn an_answer_that_declares_a_length_beside_its_chunks_is_whole() {
         let answer = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
         assert_eq!((answer.status, answer.text().as_str()), (200, "0123456789"));
     }
+}
+
+#[tokio::test]
+async fn global_headers_keep_cookies_of_the_application() {
+    let upstream = TestUpstream::with(|_| async {
+        let answer = http::Response::builder().header("set-cookie", "session=7");
+        answer.header("server", "app").body(String::new()).unwrap()
+    });
+    let headers = json!({"Set-Cookie": "region=eu", "Server": "edge"});
+    let config = json!({"proxy": {"response_headers": headers}});
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
+    let answer = ask(gateway.addr(), "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    let all = |name: &str| answer.headers_named(name).collect::<Vec<_>>();
+    assert_eq!(all("set-cookie"), ["session=7", "region=eu"]);
+    assert_eq!(all("server"), ["edge"]);
 }

@@ -1,5 +1,4 @@
-//! The five hooks of `dgate-core` in stacks of several modules: in which order they run, who may
-//! end a request early, and who sees a failure.
+//! Tests of the five hooks of `dgate-core` in stacks of several modules: their order, early responses, and errors.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -22,7 +21,7 @@ use tower::ServiceExt;
 
 type Log = Arc<Mutex<Vec<String>>>;
 
-/// A module that writes down what is asked of it, and does at each hook what `acts` says.
+/// A module that records its calls, and acts at each hook as `acts` defines.
 #[derive(Clone)]
 struct Module {
     name: &'static str,
@@ -32,15 +31,15 @@ struct Module {
 
 #[derive(Clone, Copy)]
 enum Act {
-    /// Goes on; a handler answers, an error handler passes the error on.
+    /// Continues. A request handler responds, and an error handler passes the error on.
     Pass,
-    /// Answers with the module's name.
+    /// Responds with the module's name.
     Answer,
     /// Fails.
     Fail,
-    /// Picks a target.
+    /// Chooses a target.
     Pick(std::net::SocketAddr),
-    /// Gives another request.
+    /// Returns another request.
     Replace,
 }
 
@@ -117,8 +116,8 @@ impl Hooks for Module {
     }
 }
 
-/// Runs one request through the modules, outermost first; its answer's text or its error, and the
-/// hooks in the order in which they ran.
+/// Sends one request through the modules, outermost first. Returns the text of the response or the error, and the hooks
+/// in the order in which they ran.
 async fn run(
     modules: &[(&'static str, &[(HookSet, Act)])],
     end: Upstream,
@@ -160,7 +159,7 @@ const BOTH: &[(HookSet, Act)] = &[(REQUEST, Pass), (RESPONSE, Pass)];
 const ALL: &[(HookSet, Act)] = &[(REQUEST, Pass), (RESPONSE, Pass), (ERROR, Pass)];
 
 #[tokio::test]
-async fn modules_wrap_like_layers() {
+async fn modules_are_nested_like_layers() {
     let up = origin("up");
     let (answer, order) = run(&[("a", ALL), ("b", BOTH), ("c", ALL)], to(&up)).await;
     assert_eq!(answer.unwrap(), "up");
@@ -171,7 +170,7 @@ async fn modules_wrap_like_layers() {
 }
 
 #[tokio::test]
-async fn error_handlers_are_asked_from_the_inside_out_and_no_response_modifier_runs() {
+async fn error_handlers_run_from_the_inside_out_without_response_modifiers() {
     let (error, order) = run(&[("a", ALL), ("b", ALL), ("c", ALL)], nowhere()).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::NoEndpoint);
     let asked: Vec<_> = order.split(" c.error").collect();
@@ -182,7 +181,7 @@ async fn error_handlers_are_asked_from_the_inside_out_and_no_response_modifier_r
 }
 
 #[tokio::test]
-async fn an_error_handlers_answer_passes_no_response_modifier_and_no_further_error_handler() {
+async fn responses_of_error_handlers_skip_further_hooks() {
     let inner = &[(RESPONSE, Pass), (ERROR, Answer)];
     let (answer, order) = run(&[("a", ALL), ("b", inner), ("c", BOTH)], nowhere()).await;
     assert_eq!(answer.unwrap(), "b");
@@ -197,7 +196,7 @@ async fn an_error_handlers_answer_passes_no_response_modifier_and_no_further_err
 }
 
 #[tokio::test]
-async fn an_error_handler_that_fails_gives_its_own_error_to_the_next_one_out() {
+async fn errors_in_error_handlers_reach_the_next_one() {
     let (error, order) = run(
         &[("a", &[(ERROR, Pass)]), ("b", &[(ERROR, Fail)])],
         nowhere(),
@@ -208,7 +207,7 @@ async fn an_error_handler_that_fails_gives_its_own_error_to_the_next_one_out() {
 }
 
 #[tokio::test]
-async fn a_reply_of_a_request_modifier_passes_only_the_response_modifiers_further_out() {
+async fn responses_of_request_modifiers_pass_only_outer_response_modifiers() {
     let up = origin("up");
     let replying = &[(REQUEST, Answer), (RESPONSE, Pass), (ERROR, Pass)];
     let (answer, order) = run(&[("a", ALL), ("b", replying), ("c", ALL)], to(&up)).await;
@@ -218,7 +217,7 @@ async fn a_reply_of_a_request_modifier_passes_only_the_response_modifiers_furthe
 }
 
 #[tokio::test]
-async fn a_module_sees_its_own_exceptions_and_those_from_further_in() {
+async fn error_handlers_see_errors_of_their_module_and_inner_ones() {
     for point in [REQUEST, RESPONSE] {
         let up = origin("up");
         let failing = &[(point, Fail), (ERROR, Answer)];
@@ -238,7 +237,7 @@ async fn a_module_sees_its_own_exceptions_and_those_from_further_in() {
 }
 
 #[tokio::test]
-async fn an_exception_names_the_module_and_the_hook_and_fails_closed() {
+async fn exceptions_name_the_module_and_reject_the_request() {
     let up = origin("up");
     let (error, _) = run(&[("guard", &[(REQUEST, Fail)])], to(&up)).await;
     let error = error.unwrap_err();
@@ -252,8 +251,8 @@ async fn an_exception_names_the_module_and_the_hook_and_fails_closed() {
 }
 
 #[tokio::test]
-async fn an_error_from_further_in_is_not_seen_by_a_module_outside_its_failure() {
-    // The inner module's handler does not see what the outer one's response modifier throws.
+async fn inner_error_handlers_do_not_see_outer_errors() {
+    // The error handler of the inner module does not see errors of the outer module's response modifier.
     let up = origin("up");
     let outer = &[(RESPONSE, Fail)];
     let (error, order) = run(&[("a", outer), ("b", &[(ERROR, Answer)])], to(&up)).await;
@@ -262,7 +261,7 @@ async fn an_error_from_further_in_is_not_seen_by_a_module_outside_its_failure() 
 }
 
 #[tokio::test]
-async fn the_first_request_handler_answers_after_all_request_modifiers() {
+async fn the_first_request_handler_runs_after_all_request_modifiers() {
     let up = origin("up");
     let handling = &[(REQUEST, Pass), (HANDLER, Pass), (RESPONSE, Pass)];
     let (answer, order) = run(&[("a", BOTH), ("b", handling), ("c", handling)], to(&up)).await;
@@ -273,13 +272,13 @@ async fn the_first_request_handler_answers_after_all_request_modifiers() {
     );
     assert_eq!(up.requests().len(), 0);
 
-    // It needs no service.
+    // This needs no service.
     let (answer, _) = run(&[("a", &[(HANDLER, Pass)])], nowhere()).await;
     assert_eq!(answer.unwrap(), "a");
 }
 
 #[tokio::test]
-async fn a_request_handler_that_fails_is_an_error_like_any_other() {
+async fn errors_in_request_handlers_reach_error_handlers() {
     let failing = &[(HANDLER, Fail), (ERROR, Pass)];
     let (error, order) = run(&[("a", &[(ERROR, Pass)]), ("b", failing)], nowhere()).await;
     assert_eq!(
@@ -293,7 +292,7 @@ async fn a_request_handler_that_fails_is_an_error_like_any_other() {
 }
 
 #[tokio::test]
-async fn the_first_fetch_upstream_that_names_a_target_picks() {
+async fn the_first_target_of_fetch_upstream_is_used() {
     let (default, picked, other) = (origin("default"), origin("picked"), origin("other"));
     let first = [(FETCH, Pass)];
     let second = [(FETCH, Pick(picked.addr()))];
@@ -309,7 +308,7 @@ async fn the_first_fetch_upstream_that_names_a_target_picks() {
 }
 
 #[tokio::test]
-async fn fetch_upstream_is_asked_for_each_attempt_and_error_handlers_once_after_the_last() {
+async fn fetch_upstream_runs_per_attempt_and_error_handlers_once() {
     let closed = ClosedPort::new();
     let retry: RetryConfig = serde_json::from_str(r#"{"backoff": {"base": "1ms"}}"#).unwrap();
     let end = Upstream::builder()
@@ -325,7 +324,7 @@ async fn fetch_upstream_is_asked_for_each_attempt_and_error_handlers_once_after_
 }
 
 #[tokio::test]
-async fn a_fetch_upstream_layer_inside_a_retry_layer_picks_for_each_attempt() {
+async fn fetch_upstream_layer_inside_a_retry_layer_runs_per_attempt() {
     let (closed, origin) = (ClosedPort::new(), origin("good"));
     let (bad, good) = (closed.addr(), origin.addr());
     let stack = Pipeline::builder()
@@ -345,7 +344,7 @@ async fn a_fetch_upstream_layer_inside_a_retry_layer_picks_for_each_attempt() {
 }
 
 #[tokio::test]
-async fn a_replaced_request_stays_in_its_exchange() {
+async fn replaced_requests_keep_their_exchange() {
     let seen: Arc<Mutex<Vec<String>>> = Log::default();
     let note = |log: &Log| {
         let log = log.clone();
@@ -373,9 +372,9 @@ async fn a_replaced_request_stays_in_its_exchange() {
     assert_eq!(*seen.lock().unwrap(), [id.clone(), id]);
 }
 
-/// The same hooks, once as one module and once as layers of functions.
+/// Compares a module with layers for the same hooks.
 #[tokio::test]
-async fn layers_of_functions_do_what_the_hooks_of_a_module_do() {
+async fn function_layers_behave_like_module_hooks() {
     struct Five;
     #[async_trait]
     impl Hooks for Five {
@@ -463,7 +462,7 @@ async fn layers_of_functions_do_what_the_hooks_of_a_module_do() {
     assert!(handler.oneshot(Request::new(Body::empty())).await.is_ok());
 }
 
-/// Decides by `x-case`, and by the hook that may wait what the guard leaves to it.
+/// Decides with the guard by `x-case`, and in the hook for undecided requests.
 struct Gate;
 
 #[plugin]
@@ -493,7 +492,7 @@ impl Plugin for Gate {
 }
 
 #[tokio::test]
-async fn a_guard_decides_and_the_hook_is_asked_where_it_does_not() {
+async fn the_hook_runs_only_for_undecided_requests() {
     let by = |req: Request| async move {
         let by = req.headers()["x-by"].clone();
         let mut response = Response::new(Body::empty());
@@ -508,7 +507,7 @@ async fn a_guard_decides_and_the_hook_is_asked_where_it_does_not() {
         ("ask", Ok((200, Some("hook")))),
         ("reply", Ok((418, None))),
         ("fail", Err(ErrorKind::Forbidden)),
-        ("panic", Err(ErrorKind::Module)),
+        ("panic", Err(ErrorKind::Internal)),
     ] {
         let request = http::Request::get("/").header("x-case", case);
         let answer = stack.clone().oneshot(request.body(Body::empty()).unwrap());
@@ -520,9 +519,9 @@ async fn a_guard_decides_and_the_hook_is_asked_where_it_does_not() {
     }
 }
 
-/// It would let everything through.
+/// Otherwise, all requests would pass.
 #[tokio::test]
-async fn a_guard_without_a_hook_has_to_decide() {
+async fn a_guard_without_a_hook_must_decide() {
     struct Lazy;
     #[plugin]
     impl Plugin for Lazy {

@@ -1,4 +1,4 @@
-//! HTTP/2 by prior knowledge from the client, to upstreams of either version.
+//! Tests of HTTP/2 with prior knowledge from clients, with upstreams of both versions.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -49,7 +49,7 @@ fn trailers(name: &'static str, value: &'static str) -> HeaderMap {
     )])
 }
 
-/// A body of two pieces and trailers.
+/// A body with two chunks and trailers.
 fn with_trailers(trailer: HeaderMap) -> Body {
     let data = |text: &'static str| Frame::data(Bytes::from_static(text.as_bytes()));
     let frames = [data("one "), data("two"), Frame::trailers(trailer)];
@@ -58,12 +58,12 @@ fn with_trailers(trailer: HeaderMap) -> Body {
 }
 
 #[tokio::test]
-async fn many_streams_share_a_connection_to_upstreams_of_either_version() {
+async fn many_streams_share_connections_to_upstreams_of_both_versions() {
     for (protocol, version) in [("http1", "HTTP/1.1"), ("h2c", "HTTP/2.0")] {
         let upstream = TestUpstream::echo();
         let gateway = to(upstream.url(), protocol);
         let mut sender = connect(&gateway).await;
-        // The pool learns what the upstream speaks.
+        // The first request detects the protocol of the upstream.
         json_of(sender.send_request(post("/first", "")).await.unwrap()).await;
         let asked: Vec<_> = (0..300)
             .map(|n| tokio::spawn(sender.send_request(post(&format!("/{n}"), vec![b'x'; n * 30]))))
@@ -160,7 +160,7 @@ async fn trailers_of_an_http1_upstream_pass() {
         .await
         .unwrap();
     assert_eq!(whole.trailers().unwrap()["x-sum"], "42");
-    // To an HTTP/1.1 client that asks for them.
+    // To an HTTP/1.1 client that accepts trailers.
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("GET / HTTP/1.1\r\nHost: h\r\nTE: trailers\r\nConnection: TE\r\n\r\n")
         .await;
@@ -174,7 +174,7 @@ async fn trailers_of_an_http1_upstream_pass() {
 }
 
 #[tokio::test]
-async fn an_authority_unlike_host_is_refused() {
+async fn rejects_different_authority_and_host() {
     let upstream = TestUpstream::echo();
     let gateway = to(upstream.url(), "http1");
     let mut sender = connect(&gateway).await;
@@ -192,7 +192,7 @@ async fn an_authority_unlike_host_is_refused() {
 }
 
 #[tokio::test]
-async fn cookies_in_several_fields_become_one() {
+async fn joins_cookie_fields() {
     let upstream = TestUpstream::echo();
     let gateway = to(upstream.url(), "http1");
     let mut sender = connect(&gateway).await;
@@ -203,14 +203,14 @@ async fn cookies_in_several_fields_become_one() {
             .append("cookie", HeaderValue::from_static(cookie));
     }
     assert_eq!(sender.send_request(asked).await.unwrap().status(), 200);
-    // RFC 9113 §8.2.3.
+    // As required by RFC 9113 §8.2.3.
     let seen = upstream.requests().pop().unwrap();
     let cookies: Vec<_> = seen.headers.get_all("cookie").iter().collect();
     assert_eq!(cookies, ["a=1; b=2"]);
 }
 
 #[tokio::test]
-async fn a_stream_that_the_client_resets_ends_its_request_alone() {
+async fn reset_streams_end_only_their_own_request() {
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
     let upstream = RawUpstream::start(move |mut conn| {
         let tell = tell.clone();
@@ -239,7 +239,7 @@ async fn a_stream_that_the_client_resets_ends_its_request_alone() {
 }
 
 #[tokio::test]
-async fn a_stream_that_nobody_reads_gives_its_place_back_and_its_neighbour_lives_on() {
+async fn unread_streams_free_their_place_and_do_not_affect_others() {
     let (feed, pieces) = tokio::sync::mpsc::unbounded_channel::<&'static str>();
     let pieces = std::sync::Mutex::new(Some(pieces));
     let upstream = TestUpstream::with(move |req| {
@@ -274,7 +274,7 @@ async fn a_stream_that_nobody_reads_gives_its_place_back_and_its_neighbour_lives
     assert_eq!(piece.into_data().unwrap(), "one");
     let large = sender.send_request(post("/large", "")).await.unwrap();
     assert_eq!(large.status(), 200);
-    // Both places are taken, until the gateway gives up the answer that nobody reads.
+    // Both places are taken until the gateway aborts the unread response.
     poll_until(DEADLINE, "a place", async || {
         get(gateway.addr(), "/").await.status == 200
     })
@@ -287,7 +287,7 @@ async fn a_stream_that_nobody_reads_gives_its_place_back_and_its_neighbour_lives
 }
 
 #[tokio::test]
-async fn an_answer_that_is_read_slowly_is_read_to_its_end() {
+async fn slowly_read_responses_are_complete() {
     let large = vec![7; 160 << 10];
     let answer = large.clone();
     let upstream = TestUpstream::with(move |_| {
@@ -304,7 +304,7 @@ async fn an_answer_that_is_read_slowly_is_read_to_its_end() {
         .unwrap();
     tokio::spawn(conn);
     let mut answer = sender.send_request(post("/", "")).await.unwrap();
-    // The gateway reads most of it at once; the client takes longer for that than it may stand still.
+    // The gateway reads most of it immediately. The client then takes longer than the idle timeout.
     let mut read = Vec::new();
     while let Some(frame) = answer.body_mut().frame().await {
         read.extend(frame.unwrap().into_data().unwrap());
@@ -314,7 +314,7 @@ async fn an_answer_that_is_read_slowly_is_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn modules_find_host_and_cookies_as_in_http1() {
+async fn modules_get_host_and_cookies_as_with_http1() {
     let source = "export const requestHandler = ({ request: { headers } }) => [headers.get('host'), headers.get('cookie')];";
     let bundle = json!({
         "namespaces": [{"name": "default"}],
@@ -332,7 +332,7 @@ async fn modules_find_host_and_cookies_as_in_http1() {
 }
 
 #[tokio::test]
-async fn uploads_that_nobody_reads_hold_up_no_other() {
+async fn unread_uploads_do_not_block_others() {
     const PIECE: usize = 64 * 1024;
     let stalled = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
@@ -356,11 +356,44 @@ async fn uploads_that_nobody_reads_hold_up_no_other() {
         });
         let upload = sender.send_request(post("/stalled", Body::from_stream(endless)));
         asked.push(tokio::spawn(upload));
-        // Until all buffers on the way are full.
+        // Sends until all buffers are full.
         let pause = std::time::Duration::from_millis(200);
         while let Ok(Some(())) = tokio::time::timeout(pause, told.recv()).await {}
     }
     let small = tokio::time::timeout(DEADLINE, sender.send_request(post("/echo", "small"))).await;
     let seen = json_of(small.expect("an answer in time").unwrap()).await;
     assert_eq!(seen["body"], "small");
+}
+
+#[tokio::test]
+async fn separate_cookie_lines_count_as_one_header() {
+    let upstream = TestUpstream::echo();
+    let gateway = to(upstream.url(), "http1");
+    let mut sender = connect(&gateway).await;
+    let visit = |cookies: usize| {
+        let mut request = post("/", "");
+        for n in 0..cookies {
+            let crumb = HeaderValue::try_from(format!("choice{n}=yes")).unwrap();
+            request.headers_mut().append("cookie", crumb);
+        }
+        request
+    };
+    let answer = sender.send_request(visit(150)).await.unwrap();
+    assert_eq!(answer.status(), 200);
+    let seen = upstream.requests().pop().unwrap();
+    assert_eq!(seen.headers.get_all("cookie").iter().count(), 1);
+    assert!(
+        seen.header("cookie")
+            .unwrap()
+            .ends_with("choice148=yes; choice149=yes")
+    );
+    // For other headers, the number is limited.
+    let mut request = post("/", "");
+    for n in 0..150 {
+        let name = http::HeaderName::try_from(format!("x-{n}")).unwrap();
+        request
+            .headers_mut()
+            .insert(name, HeaderValue::from_static("v"));
+    }
+    assert_eq!(sender.send_request(request).await.unwrap().status(), 431);
 }

@@ -1,12 +1,17 @@
-//! Modules at run time: real listeners, real upstreams, one worker where requests must share a slot.
+//! Tests of modules at run time with real listeners and upstreams. Some use a single worker, so that requests share a
+//! slot.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 mod background;
 mod bodies;
+mod chunks;
+mod codings;
 mod context;
+mod engines;
 mod fetches;
 mod limits;
+mod messages;
 mod streams;
 mod swaps;
 
@@ -14,7 +19,7 @@ use dgate_tests::client::{Reply, get};
 use dgate_tests::gateway::TestGateway;
 use serde_json::{Value, json};
 
-/// A bundle in which each module answers below its own name; `service` is the upstream of all of them.
+/// A bundle in which each module responds below its own name. `service` is the upstream of all modules.
 fn bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
     let routes = modules.iter().map(|(name, _, _)| {
         let mut route = json!({"name": name, "paths": [format!("/{name}/**")], "modules": [name]});
@@ -39,12 +44,12 @@ fn bundle(modules: &[(&str, &str, Value)], service: Option<&str>) -> Value {
     })
 }
 
-/// A gateway with one worker, so that all requests to a module share a slot.
+/// A gateway with one worker, so that all requests of a module share a slot.
 fn gateway(modules: &[(&str, &str, Value)], service: Option<&str>) -> TestGateway {
     TestGateway::configured(bundle(modules, service), json!({"proxy": {"workers": 1}}))
 }
 
-/// May reach the upstreams of the test.
+/// Permissions for the upstreams of the test.
 fn local() -> Value {
     json!({"permissions": {"net": ["127.0.0.1"]}})
 }
@@ -54,7 +59,8 @@ fn problem(answer: &Reply, status: u16, code: &str) {
     assert_eq!(answer.json()["code"], code, "{}", answer.text());
 }
 
-/// The sum of a metric's lines that have all these words. The recorder is the process's, other tests count too.
+/// The sum of all lines of a metric that contain these words. The recorder belongs to the process, so other tests count
+/// too.
 async fn metric(gateway: &TestGateway, name: &str, words: &[&str]) -> f64 {
     let text = get(gateway.admin_addr(), "/metrics").await.text();
     let lines = text.lines().filter(|l| l.starts_with(name));

@@ -1,9 +1,9 @@
-//! The plugin `jwt` in a whole gateway: consumers that come, change and go, an issuer whose keys are kept through
-//! changes that do not concern it, and what the Admin API says of wrong credentials. What it makes of single tokens is
-//! tested in its crate.
+//! Tests of the plugin `jwt` in a whole gateway: changes of consumers, the keys of an issuer during unrelated changes,
+//! and errors in the Admin API. The tests of single tokens are in the plugin's crate.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
+use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,6 +11,8 @@ use axum_core::body::Body;
 use dgate_tests::client::{DEADLINE, Reply, ask, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
 use dgate_tests::upstream::TestUpstream;
+use flate2::Compression;
+use flate2::read::{GzEncoder, ZlibEncoder};
 use http::Response;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
@@ -19,7 +21,7 @@ use serde_json::{Value, json};
 
 const SECRET: &str = "a-shared-secret-of-at-least-32-bytes";
 
-/// A key on P-256.
+/// A P-256 key.
 struct Signer(KeyPair);
 
 impl Signer {
@@ -45,7 +47,7 @@ fn token(algorithm: Algorithm, key: &EncodingKey, kid: Option<&str>, iss: &str) 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let mut header = Header::new(algorithm);
     header.kid = kid.map(str::to_owned);
-    // Whoever is spoken of with the key `k2` is nobody's staff.
+    // The user of key `k2` is not in the group staff.
     let groups = match kid {
         Some("k2") => json!([]),
         _ => json!(["staff"]),
@@ -54,7 +56,7 @@ fn token(algorithm: Algorithm, key: &EncodingKey, kid: Option<&str>, iss: &str) 
     encode(&header, &claims, key).unwrap()
 }
 
-/// An issuer with the keys that were last put there.
+/// An issuer with replaceable keys.
 fn issuer(keys: Vec<Jwk>) -> (TestUpstream, Arc<Mutex<Vec<Jwk>>>) {
     let keys = Arc::new(Mutex::new(keys));
     let published = keys.clone();
@@ -72,7 +74,7 @@ async fn bear(gateway: &TestGateway, token: &str) -> Reply {
     ask(gateway.addr(), request).await
 }
 
-/// What the upstream got under a name.
+/// The value of a header that the upstream got.
 fn got(upstream: &TestUpstream, name: &str) -> Option<String> {
     let last = upstream.requests().pop().unwrap();
     let value = last.headers.get(name)?;
@@ -92,9 +94,9 @@ fn guarded(upstream: &TestUpstream, config: Value) -> Value {
     bundle
 }
 
-/// The first takes the token out of the request, and the second still decides on it.
+/// The first plugin removes the token from the request, but the second one still checks it.
 #[tokio::test]
-async fn a_second_plugin_may_ask_for_more() {
+async fn a_second_plugin_may_have_more_requirements() {
     let upstream = TestUpstream::echo();
     let secret = EncodingKey::from_secret(SECRET.as_bytes());
     let token = token(Algorithm::HS256, &secret, None, "ann-1");
@@ -113,7 +115,7 @@ async fn a_second_plugin_may_ask_for_more() {
 }
 
 #[tokio::test]
-async fn a_consumer_is_known_by_its_key_until_it_goes() {
+async fn recognises_consumers_by_key_until_they_are_deleted() {
     let upstream = TestUpstream::echo();
     let mut bundle = guarded(&upstream, json!({}));
     let ec = Signer::new();
@@ -137,7 +139,7 @@ async fn a_consumer_is_known_by_its_key_until_it_goes() {
             assert_eq!(got(&upstream, name).as_deref(), value, "{name}");
         }
     }
-    // Each with its own key only.
+    // Each consumer only with its own key.
     let seen = upstream.requests().len();
     refused(&bear(&gateway, &token(Algorithm::HS256, &secret, None, "ann-2")).await);
     refused(&bear(&gateway, &ec.token(None, "ann-1")).await);
@@ -150,7 +152,7 @@ async fn a_consumer_is_known_by_its_key_until_it_goes() {
 }
 
 #[tokio::test]
-async fn the_keys_of_an_issuer_are_kept_through_changes_and_followed() {
+async fn keeps_and_updates_keys_of_an_issuer() {
     let upstream = TestUpstream::echo();
     let (first, second) = (Signer::new(), Signer::new());
     let (issuer, keys) = issuer(vec![first.jwk("k1")]);
@@ -169,7 +171,7 @@ async fn the_keys_of_an_issuer_are_kept_through_changes_and_followed() {
     refused(&bear(&gateway, &first.token(Some("k1"), "others")).await);
     refused(&bear(&gateway, &second.token(Some("k1"), "them")).await);
 
-    // Another route, and something else on this one.
+    // Changes another route and another field of this one.
     let other = json!({"name": "other", "paths": ["/other"], "service": "svc"});
     bundle["routes"].as_array_mut().unwrap().push(other);
     bundle["routes"][0]["tags"] = json!(["changed"]);
@@ -177,7 +179,7 @@ async fn the_keys_of_an_issuer_are_kept_through_changes_and_followed() {
     assert_eq!(bear(&gateway, &token).await.status, 200);
     assert_eq!(issuer.requests().len(), 1);
 
-    // A new key, as soon as the issuer may be asked again.
+    // The new key works as soon as the issuer may be asked again.
     keys.lock().unwrap().push(second.jwk("k2"));
     let new = second.token(Some("k2"), "them");
     poll_until(DEADLINE, "the new key is known", async || {
@@ -185,14 +187,14 @@ async fn the_keys_of_an_issuer_are_kept_through_changes_and_followed() {
     })
     .await;
     assert_eq!(issuer.requests().len(), 2);
-    // The issuer goes away; its keys stay.
+    // The keys stay valid while the issuer is unavailable.
     drop(issuer);
     assert_eq!(bear(&gateway, &token).await.status, 200);
     refused(&bear(&gateway, &first.token(Some("k3"), "them")).await);
 }
 
 #[tokio::test]
-async fn plugins_behind_it_know_whom_the_issuer_speaks_of() {
+async fn later_plugins_know_the_user_of_the_issuer() {
     let upstream = TestUpstream::echo();
     let signer = Signer::new();
     let (issuer, _) = issuer(vec![signer.jwk("k1"), signer.jwk("k2")]);
@@ -215,10 +217,42 @@ async fn plugins_behind_it_know_whom_the_issuer_speaks_of() {
     assert_eq!(status("k2").await, 403);
     assert_eq!([status("k1").await, status("k1").await], [200, 200]);
     assert_eq!(status("k1").await, 429);
+    // Otherwise, an issuer could compress its keys.
+    let asked = issuer.requests();
+    assert_eq!(asked[0].header("accept-encoding"), Some("identity"));
 }
 
 #[tokio::test]
-async fn without_the_keys_of_the_issuer_nobody_is_let_in() {
+async fn reads_compressed_key_sets_up_to_the_size_limit() {
+    fn all(mut encoder: impl Read) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        encoder.read_to_end(&mut bytes).unwrap();
+        bytes
+    }
+    let gzip = |text: &str| all(GzEncoder::new(text.as_bytes(), Compression::fast()));
+    let deflate = |text: &str| all(ZlibEncoder::new(text.as_bytes(), Compression::fast()));
+    let (upstream, signer) = (TestUpstream::echo(), Signer::new());
+    let set = json!({"keys": [signer.jwk("k1")]}).to_string();
+    for (coding, body, status) in [
+        ("gzip", gzip(&set), 200),
+        ("deflate", deflate(&set), 200),
+        ("identity", format!("\u{feff}{set}").into_bytes(), 200),
+        ("gzip", gzip(&(set.clone() + &" ".repeat(512 * 1024))), 503),
+        ("gzip", gzip(&set)[..40].to_vec(), 503),
+    ] {
+        let issuer = TestUpstream::with(move |_| {
+            let response = Response::builder().header("content-encoding", coding);
+            std::future::ready(response.body(Body::from(body.clone())).unwrap())
+        });
+        let config = json!({"jwks_uri": issuer.url(), "issuer": "them"});
+        let gateway = TestGateway::start(guarded(&upstream, config));
+        let response = bear(&gateway, &signer.token(Some("k1"), "them")).await;
+        assert_eq!(response.status, status, "{coding}");
+    }
+}
+
+#[tokio::test]
+async fn rejects_all_requests_without_the_keys_of_the_issuer() {
     let upstream = TestUpstream::echo();
     let closed = dgate_tests::upstream::ClosedPort::new();
     let url = format!("http://{}/keys", closed.addr());
@@ -233,7 +267,7 @@ async fn without_the_keys_of_the_issuer_nobody_is_let_in() {
 }
 
 #[tokio::test]
-async fn wrong_credentials_and_configurations_are_told_where_they_stand() {
+async fn reports_errors_in_credentials_and_configurations_with_positions() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(guarded(&upstream, json!({})));
     let pem = Signer::new().0.public_key_pem();

@@ -1,4 +1,4 @@
-//! The traffic layers of `dgate-core` in stacks, alone and beside layers of tower and tower-http.
+//! Tests of the traffic layers of `dgate-core` in stacks, also together with layers of tower and tower-http.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -31,7 +31,7 @@ async fn bytes(response: Response) -> Bytes {
     response.into_body().collect().await.unwrap().to_bytes()
 }
 
-/// Answers with the request's body.
+/// Responds with the request body.
 fn echo() -> Pipeline {
     Pipeline::new(service_fn(|req: Request| async {
         let whole = req.into_body().collect().await.map_err(BoxError::from)?;
@@ -39,7 +39,7 @@ fn echo() -> Pipeline {
     }))
 }
 
-/// Answers with the request's target and headers, a line each.
+/// Responds with the target and headers of the request, one per line.
 fn mirror() -> Pipeline {
     Pipeline::new(service_fn(|req: Request| async move {
         let mut text = format!("{}\n", req.uri());
@@ -62,7 +62,7 @@ fn streamed(pieces: &'static [&'static str]) -> Body {
 }
 
 #[tokio::test]
-async fn a_declared_body_above_the_limit_is_refused_before_anyone_sees_it() {
+async fn rejects_large_declared_bodies_before_the_inner_service() {
     let never = service_fn(|_: Request| async {
         panic!("it must not be called") as Result<Response, BoxError>
     });
@@ -77,7 +77,7 @@ async fn a_declared_body_above_the_limit_is_refused_before_anyone_sees_it() {
 }
 
 #[tokio::test]
-async fn an_undeclared_body_fails_when_it_grows_past_the_limit() {
+async fn undeclared_bodies_fail_above_the_limit() {
     let stack = Pipeline::builder()
         .layer(BodyLimitLayer::new(4))
         .service(echo());
@@ -101,7 +101,7 @@ async fn an_undeclared_body_fails_when_it_grows_past_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_holds_for_the_head_and_not_for_the_body() {
+async fn timeouts_apply_to_the_head_and_not_to_the_body() {
     let slow = |head: u64, body: u64| {
         let slow = service_fn(move |_: Request| async move {
             tokio::time::sleep(Duration::from_secs(head)).await;
@@ -126,7 +126,7 @@ async fn a_deadline_holds_for_the_head_and_not_for_the_body() {
 }
 
 #[tokio::test]
-async fn trace_passes_a_valid_request_id_on_and_makes_one_otherwise() {
+async fn trace_keeps_valid_request_ids_or_creates_one() {
     let stack = TraceLayer::new().layer(mirror());
     let ids = async |req| {
         let Ok(answer) = stack.clone().oneshot(empty(req)).await;
@@ -150,7 +150,7 @@ async fn trace_passes_a_valid_request_id_on_and_makes_one_otherwise() {
 }
 
 #[tokio::test]
-async fn trace_passes_a_valid_traceparent_on_and_begins_a_trace_otherwise() {
+async fn trace_keeps_valid_traceparents_or_starts_a_trace() {
     let stack = TraceLayer::new().layer(mirror());
     let trace = async |sent: &str| {
         let req = get("/").header("traceparent", sent);
@@ -187,7 +187,7 @@ async fn trace_passes_a_valid_traceparent_on_and_begins_a_trace_otherwise() {
 }
 
 #[tokio::test]
-async fn an_error_becomes_a_problem_document_with_the_request_id_and_no_cause() {
+async fn errors_become_problem_documents_without_the_cause() {
     let req = || empty(get("/").header("x-request-id", "abc-1"));
     let Ok(answer) = TraceLayer::new()
         .layer(failing(ErrorKind::UpstreamConnect))
@@ -212,7 +212,7 @@ async fn an_error_becomes_a_problem_document_with_the_request_id_and_no_cause() 
 }
 
 #[tokio::test]
-async fn reply_answers_every_kind_of_error_and_passes_answers_through() {
+async fn reply_converts_all_errors_and_keeps_responses() {
     for kind in ErrorKind::ALL {
         let Ok(answer) = ReplyLayer
             .layer(failing(*kind))
@@ -231,7 +231,7 @@ async fn reply_answers_every_kind_of_error_and_passes_answers_through() {
 }
 
 #[tokio::test]
-async fn set_headers_replaces_what_is_there_and_keeps_repetition() {
+async fn set_headers_replaces_values_and_keeps_repeated_ones() {
     let header = |name, value| {
         (
             HeaderName::from_static(name),
@@ -262,7 +262,7 @@ async fn set_headers_replaces_what_is_there_and_keeps_repetition() {
 }
 
 #[tokio::test]
-async fn strip_prefix_takes_segments_off_and_leaves_the_rest_as_it_came() {
+async fn strip_prefix_removes_segments_and_keeps_the_rest() {
     let stack = Pipeline::builder()
         .layer(StripPrefixLayer::new("/api/v1"))
         .service(mirror());
@@ -281,7 +281,7 @@ async fn strip_prefix_takes_segments_off_and_leaves_the_rest_as_it_came() {
 }
 
 #[tokio::test]
-async fn a_layer_of_tower_http_fits_inside_and_outside() {
+async fn tower_http_layers_work_inside_and_outside() {
     let long = || Pipeline::handler(|_: Exchange| async { "squeeze me ".repeat(1000) });
     let deadline = || TimeoutLayer::deadline(Duration::from_secs(5));
     let outside = Pipeline::builder()
@@ -304,7 +304,7 @@ async fn a_layer_of_tower_http_fits_inside_and_outside() {
 }
 
 #[tokio::test]
-async fn a_limit_and_its_load_shed_work_as_one_layer() {
+async fn limit_and_load_shedding_work_as_one_layer() {
     static GATE: Semaphore = Semaphore::const_new(0);
     let held = service_fn(|_: Request| async {
         GATE.acquire().await.map_err(BoxError::from)?.forget();
@@ -339,7 +339,7 @@ async fn a_limit_and_its_load_shed_work_as_one_layer() {
 }
 
 #[tokio::test]
-async fn the_first_layer_written_is_the_outermost() {
+async fn the_first_layer_is_the_outermost() {
     let tag = |tag: &'static str| {
         tower::util::MapResponseLayer::new(move |mut answer: Response| {
             answer

@@ -1,4 +1,4 @@
-//! Limits on heads, bodies, times and connections, as configured.
+//! Tests of the configured limits for heads, bodies, times and connections.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -29,7 +29,7 @@ fn refused(answer: &Reply, status: u16, code: &str) {
 }
 
 #[tokio::test]
-async fn a_target_above_max_uri_is_a_414() {
+async fn targets_above_max_uri_are_a_414() {
     let (upstream, gateway) = limited(json!({"max_uri": "1KiB"}));
     for (length, taken) in [
         (1023, true),
@@ -49,7 +49,7 @@ async fn a_target_above_max_uri_is_a_414() {
 }
 
 #[tokio::test]
-async fn headers_above_their_limits_are_a_431() {
+async fn headers_above_the_limits_are_a_431() {
     let (upstream, gateway) = limited(json!({"max_header_bytes": "8KiB", "max_headers": 30}));
     let ask = async |lines: String| {
         ask(
@@ -77,8 +77,8 @@ async fn headers_above_their_limits_are_a_431() {
 }
 
 #[tokio::test]
-async fn more_than_a_hundred_headers_pass_when_allowed() {
-    // hyper, which `TestUpstream` is, takes a hundred itself.
+async fn more_than_a_hundred_headers_can_be_allowed() {
+    // hyper, on which `TestUpstream` is based, accepts only a hundred.
     let upstream = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
     let config = json!({"proxy": {"limits": {"max_headers": 251}}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
@@ -92,7 +92,7 @@ async fn more_than_a_hundred_headers_pass_when_allowed() {
 }
 
 #[tokio::test]
-async fn a_declared_body_above_max_body_is_a_413_before_the_upstream_sees_anything() {
+async fn large_declared_bodies_are_a_413_before_the_upstream() {
     let (upstream, gateway) = limited(json!({"max_body": "64KiB"}));
     let declared = "POST /declared HTTP/1.1\r\nHost: h\r\nContent-Length: 65537\r\n\r\n";
     refused(&ask(gateway.addr(), declared).await, 413, "body_too_large");
@@ -103,7 +103,7 @@ async fn a_declared_body_above_max_body_is_a_413_before_the_upstream_sees_anythi
 }
 
 #[tokio::test]
-async fn a_413_in_mid_upload_is_read_by_the_client() {
+async fn clients_can_read_a_413_during_an_upload() {
     let (upstream, gateway) = limited(json!({"max_body": "64KiB"}));
     let piece = format!("4000\r\n{}\r\n", "c".repeat(0x4000));
     for _ in 0..5 {
@@ -119,7 +119,7 @@ async fn a_413_in_mid_upload_is_read_by_the_client() {
 }
 
 #[tokio::test]
-async fn a_routes_own_max_body_holds_in_both_directions() {
+async fn max_body_of_a_route_may_be_lower_or_higher() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     let route = |name: &str, size: &str| json!({"name": name, "paths": [format!("/{name}")], "service": "svc", "max_body": size});
@@ -145,7 +145,7 @@ async fn a_routes_own_max_body_holds_in_both_directions() {
 }
 
 #[tokio::test]
-async fn a_head_that_never_ends_is_a_408() {
+async fn incomplete_heads_are_a_408() {
     let (_upstream, gateway) = limited(json!({"header_timeout": "200ms"}));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("GET / HTTP/1.1\r\nHost: x\r\nX-Half").await;
@@ -154,7 +154,7 @@ async fn a_head_that_never_ends_is_a_408() {
 }
 
 #[tokio::test]
-async fn idle_connections_are_closed_and_busy_ones_are_not() {
+async fn closes_idle_but_not_busy_connections() {
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         tokio::time::sleep(Duration::from_millis(900)).await;
@@ -174,12 +174,12 @@ async fn idle_connections_are_closed_and_busy_ones_are_not() {
     assert_eq!(busy.read_response().await.text(), "ok");
     let begun = Instant::now();
     assert_eq!(busy.read_to_close().await, b"");
-    // The clock of the gateway started when it wrote, a moment before we read.
+    // The gateway's timer started when it wrote, slightly before this client has read.
     assert!(begun.elapsed() >= idle / 2);
 }
 
 #[tokio::test]
-async fn connections_above_max_connections_wait_for_a_place() {
+async fn connections_above_max_connections_wait() {
     let upstream = TestUpstream::echo();
     let config = json!({"proxy": {"workers": 1, "limits": {"max_connections": 2}}});
     let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
@@ -201,13 +201,13 @@ async fn connections_above_max_connections_wait_for_a_place() {
 }
 
 #[tokio::test]
-async fn a_closed_client_leaves_its_place_though_its_upstream_connection_is_kept() {
+async fn closed_clients_free_their_place_despite_kept_upstream_connections() {
     let (_upstream, gateway) = limited(json!({"max_connections_per_ip": 1}));
     let mut conn = Conn::open(gateway.addr()).await;
     conn.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
     assert_eq!(conn.read_response().await.status, 200);
     drop(conn);
-    // Well before the sweep of kept connections, which comes every five seconds.
+    // Much earlier than the sweep of idle connections, which runs every five seconds.
     poll_until(Duration::from_secs(3), "the place", async || {
         !exchange(gateway.addr(), "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
             .await
@@ -217,7 +217,7 @@ async fn a_closed_client_leaves_its_place_though_its_upstream_connection_is_kept
 }
 
 #[tokio::test]
-async fn connections_above_max_connections_per_ip_are_closed() {
+async fn closes_connections_above_max_connections_per_ip() {
     let (_upstream, gateway) = limited(json!({"max_connections_per_ip": 2}));
     let mut kept = Vec::new();
     for _ in 0..2 {
@@ -241,7 +241,7 @@ async fn connections_above_max_connections_per_ip_are_closed() {
 }
 
 #[tokio::test]
-async fn a_body_that_stops_arriving_is_a_408_and_the_service_stays() {
+async fn stalled_uploads_are_a_408_without_effect_on_the_service() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["services"][0]["timeouts"] = json!({"request": "500ms"});
@@ -258,4 +258,32 @@ async fn a_body_that_stops_arriving_is_a_408_and_the_service_stays() {
         conn.read_to_close().await;
     }
     assert_eq!(get(gateway.addr(), "/").await.status, 200);
+}
+
+#[tokio::test]
+async fn serves_all_clients_after_the_gateway_was_full() {
+    let upstream = TestUpstream::echo();
+    let config = json!({"proxy": {"workers": 4, "limits": {"max_connections": 8}}});
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
+    for _ in 0..3 {
+        let mut held = Vec::new();
+        for _ in 0..8 {
+            let mut conn = Conn::open(gateway.addr()).await;
+            conn.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
+            assert_eq!(conn.read_response().await.status, 200);
+            held.push(conn);
+        }
+        // The clients wait in the queues of all workers.
+        let waiting: Vec<_> = (0..40)
+            .map(|_| {
+                let addr = gateway.addr();
+                let request = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+                tokio::spawn(async move { ask(addr, request).await.status })
+            })
+            .collect();
+        held.clear();
+        for answer in waiting {
+            assert_eq!(answer.await.unwrap(), 200);
+        }
+    }
 }

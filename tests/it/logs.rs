@@ -1,4 +1,4 @@
-//! `/api/v1/logs`: the newest lines of the process, whatever is written to stderr; filters, pages, live.
+//! Tests of `/api/v1/logs`: the latest lines independent of stderr, with filters, pages and following.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -8,7 +8,7 @@ use dgate_tests::process::{Place, Process};
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};
 
-/// Two modules that talk, a route that nobody answers behind.
+/// Two modules that write to the log, and a route whose upstream is unavailable.
 fn bundle() -> Value {
     let talks = |name: &str| {
         let source = format!(
@@ -45,7 +45,7 @@ fn messages(lines: &[Value]) -> Vec<&str> {
         .collect()
 }
 
-/// The lines of a query, once there are so many.
+/// Waits until the query returns this number of lines.
 async fn wait_for(admin: SocketAddr, query: &str, count: usize) -> Vec<Value> {
     let what = format!("{count} lines for {query}");
     poll_until(DEADLINE, &what, async || {
@@ -56,7 +56,7 @@ async fn wait_for(admin: SocketAddr, query: &str, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn what_modules_say_is_kept_though_the_log_is_text_and_holds_only_warnings() {
+async fn keeps_module_output_independent_of_the_log_settings() {
     let free = || TcpListener::bind("127.0.0.1:0").unwrap();
     let (one, two) = (free(), free());
     let (proxy, admin) = (one.local_addr().unwrap(), two.local_addr().unwrap());
@@ -101,7 +101,7 @@ async fn what_modules_say_is_kept_though_the_log_is_text_and_holds_only_warnings
 }
 
 #[tokio::test]
-async fn lines_are_filtered_by_namespace_route_module_and_level() {
+async fn filters_lines_by_namespace_route_module_and_level() {
     let process = Process::start(json!({"resources": bundle()}));
     let (proxy, admin) = (process.addr(), process.admin_addr());
     for path in ["/one", "/two"] {
@@ -147,7 +147,7 @@ async fn access_records_and_failures_have_the_request_id() {
 }
 
 #[tokio::test]
-async fn lines_are_followed_as_server_sent_events() {
+async fn follows_lines_with_server_sent_events() {
     let process = Process::start(json!({"resources": bundle()}));
     let (proxy, admin) = (process.addr(), process.admin_addr());
     get(proxy, "/one").await;
@@ -174,7 +174,7 @@ async fn lines_are_followed_as_server_sent_events() {
 }
 
 #[tokio::test]
-async fn a_gateway_in_a_program_has_no_lines_unless_it_is_given_some() {
+async fn embedded_gateways_have_lines_only_if_configured() {
     let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
     get(gateway.addr(), "/").await;
     let answer = answer(gateway.admin_addr(), "").await;

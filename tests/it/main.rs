@@ -1,21 +1,29 @@
-//! The integration tests, one binary: what has to do with order, protocols or the shape of the
-//! source tree. One subject a file.
+//! The integration tests in one binary: tests that depend on order, protocols or the structure of the sources. Each
+//! file has one subject.
 
+mod access_log;
 mod admin;
 mod ambiguous;
+mod applications;
 mod authentication;
 mod builder;
 mod chaos;
 mod cli;
+mod cluster;
+mod compose;
 mod config;
 mod connections;
 mod control;
+mod cors;
+mod credentials;
 mod docs;
 mod drain;
+mod event_streams;
 mod floors;
 mod forwarding;
 mod hooks;
 mod http2;
+mod http2_windows;
 mod js;
 mod jwt;
 mod layers;
@@ -24,7 +32,9 @@ mod logs;
 mod module_cli;
 mod modules;
 mod parity;
+mod paths;
 mod plugins;
+mod rollouts;
 mod routing;
 mod sensitive;
 mod state;

@@ -1,4 +1,4 @@
-//! The developer's loop of modules, with the real binary: `dgate module types`, `run` and `test`, and `dgate dev`.
+//! Tests of developing modules with the real binary: `dgate module types`, `run` and `test`, and `dgate dev`.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -30,7 +30,7 @@ fn ended(done: &Done, code: i32) {
 }
 
 #[test]
-fn types_are_printed_or_written_beside_the_modules() {
+fn prints_types_or_writes_them_beside_the_modules() {
     let place = Place::new();
     let done = place.run(&["module", "types"]);
     ended(&done, 0);
@@ -40,7 +40,14 @@ fn types_are_printed_or_written_beside_the_modules() {
     ended(&done, 0);
     assert_eq!(done.stdout, "");
     assert_eq!(read("a/b/dgate.d.ts"), dgate::js::TYPES);
-    assert!(read("a/b/tsconfig.json").contains("\"strict\": true"));
+    for option in [
+        "strict",
+        "isolatedModules",
+        "experimentalDecorators",
+        "allowImportingTsExtensions",
+    ] {
+        assert!(read("a/b/tsconfig.json").contains(&format!("\"{option}\": true")));
+    }
     place.write("a/b/tsconfig.json", "{}");
     place.write("a/b/dgate.d.ts", "old");
     let done = place.run(&["module", "types", "--out", "a/b"]);
@@ -71,7 +78,7 @@ fn run_sends_one_request_and_prints_the_response() {
 }
 
 #[test]
-fn run_shows_where_a_module_threw() {
+fn run_shows_positions_of_exceptions() {
     let place = Place::new().file("hello.ts", HELLO);
     let done = place.run(&["module", "run", "hello.ts", "--request", "/?boom"]);
     ended(&done, 1);
@@ -94,7 +101,7 @@ fn run_shows_where_a_module_threw() {
 }
 
 #[test]
-fn run_shows_where_a_module_does_not_compile() {
+fn run_shows_positions_of_syntax_errors() {
     let place = Place::new()
         .file(
             "m.ts",
@@ -110,12 +117,12 @@ fn run_shows_where_a_module_does_not_compile() {
 }
 
 #[test]
-fn a_file_whose_name_no_module_can_have_is_told_another() {
+fn suggests_a_name_for_files_with_invalid_names() {
     let source = "export const requestHandler = () => 'x';\n";
     let place = Place::new()
         .file("userProfile.ts", source)
         .file("userProfile.test.ts", "import { gateway, test } from 'dgate/test';\ntest('x', async () => { await gateway({ modules: ['./userProfile'] }).fetch('/'); });\n");
-    let says = "userProfile.ts: the file's name becomes the module's, which is lower case only: rename it, for example to `user-profile.ts`";
+    let says = "userProfile.ts: module names are in lower case: rename the file, for example to `user-profile.ts`";
     for (args, code) in [
         (&["module", "run", "userProfile.ts"][..], 1),
         (&["check", "userProfile.ts"], 78),
@@ -129,7 +136,7 @@ fn a_file_whose_name_no_module_can_have_is_told_another() {
 }
 
 #[test]
-fn run_answers_by_an_echo_what_no_module_answers() {
+fn run_uses_an_echo_upstream_without_a_request_handler() {
     let module = "export const requestModifier = (ctx) => ctx.request.headers.set('x-m', 'seen');";
     let place = Place::new()
         .file("m.js", module)
@@ -169,7 +176,7 @@ fn test_runs_the_tests_of_the_modules_in_the_repository() {
 }
 
 #[test]
-fn test_says_what_failed_and_where() {
+fn test_reports_failures_with_positions() {
     let place = Place::new().file("hello.ts", HELLO).file(
         "deep/er/hello.test.ts",
         r#"import { describe, expect, gateway, test } from "dgate/test";
@@ -228,11 +235,11 @@ test.todo("to be written");
 }
 
 #[test]
-fn test_has_exit_codes_for_what_is_no_test() {
+fn test_has_exit_codes_for_missing_and_invalid_tests() {
     let place = Place::new();
     let done = place.run(&["module", "test"]);
     ended(&done, 1);
-    assert!(done.stderr.starts_with("dgate: there is no test\nhint: "));
+    assert!(done.stderr.starts_with("dgate: no tests found\nhint: "));
     ended(&place.run(&["module", "test", "nowhere"]), 1);
     ended(&place.run(&["module", "test", "--wrong"]), 2);
     place.write(
@@ -279,7 +286,7 @@ fn test_has_exit_codes_for_what_is_no_test() {
 }
 
 #[test]
-fn tests_play_what_modules_talk_to() {
+fn tests_can_replace_upstreams_and_fetch() {
     let place = Place::new().file(
         "play.test.ts",
         r#"import { expect, gateway, mockFetch, test, upstream } from "dgate/test";
@@ -381,7 +388,7 @@ async fn answers(process: &Process, path: &str, text: &str) {
 }
 
 #[tokio::test]
-async fn dev_takes_over_what_is_saved_and_keeps_the_last_good_version() {
+async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
     let place = Place::new()
         .file("m.ts", "export const requestHandler = () => 'one';\n")
         .file("m.test.ts", "export const = 1;\n")
@@ -391,7 +398,7 @@ async fn dev_takes_over_what_is_saved_and_keeps_the_last_good_version() {
         )
         .file("dgate.d.ts", "declare const;\n");
     let process = place.dev(&["."]);
-    process.wait_for_line("userProfile.ts: left out: the file's name becomes the module's");
+    process.wait_for_line("userProfile.ts: left out: module names are in lower case");
     process.wait_for_line("revision 1: module m, route m (/m/**)");
     answers(&process, "/m/x", "one").await;
     process.place().write(
@@ -400,13 +407,13 @@ async fn dev_takes_over_what_is_saved_and_keeps_the_last_good_version() {
     );
     process.wait_for_line("m.ts:1:22: there is no module `lib`");
     process.wait_for_line("1 | import { text } from './lib';");
-    process.wait_for_line("dgate: refused: revision 1 goes on");
+    process.wait_for_line("dgate: rejected: revision 1 stays active");
     assert_eq!(get(process.addr(), "/m").await.text(), "one");
     process
         .place()
         .write("lib.js", "export const text = 'two';\n");
     answers(&process, "/m", "two").await;
-    // As editors save: another file in the place of the old one.
+    // Editors save by replacing the old file with a new one.
     process.place().write(
         "m.ts~",
         "export function requestHandler() {\n  throw new Error('told');\n}\n",
@@ -427,7 +434,7 @@ async fn dev_takes_over_what_is_saved_and_keeps_the_last_good_version() {
 }
 
 #[tokio::test]
-async fn dev_serves_the_configuration_of_a_folder_that_has_one() {
+async fn dev_serves_the_configuration_of_a_folder() {
     let config = |path: &str| {
         format!(
             "version: 1
@@ -489,7 +496,41 @@ resources:
     answers(&process, "/m", "of dev").await;
     let document = "/api/v1/document/default/counts/n";
     assert_eq!(get(process.admin_addr(), document).await.json()["data"], 1);
-    // What a gateway has stored is left alone.
+    // The storage of a gateway is not changed.
     assert!(!process.place().path().join("d/state").exists());
     assert!(!process.place().path().join("state").exists());
+}
+
+#[test]
+fn secrets_come_from_files_and_the_environment() {
+    let source = "import { get } from 'dgate/secrets';\n\
+        export const requestHandler = async () => `${await get('file')} ${await get('variable')}`;\n";
+    let test = "import { expect, gateway, test } from 'dgate/test';\n\
+        const answer = async (options) => (await gateway({ modules: ['./m'], ...options }).fetch('/')).text();\n\
+        test('from outside', async () => expect(await answer()).toBe('one two'));\n\
+        test('its own win', async () => expect(await answer({ secrets: { file: '1' } })).toBe('1 two'));\n";
+    let place = Place::new()
+        .file("m.ts", source)
+        .file("m.test.js", test)
+        .file("one.txt", "one")
+        .variable("TWO", "two");
+    let secrets = ["--secret", "file=@one.txt", "--secret", "variable=env:TWO"];
+    let done = place.run(&[&["module", "run", "m.ts"][..], &secrets].concat());
+    ended(&done, 0);
+    assert!(done.stdout.ends_with("\n\none two"), "{done:?}");
+    let done = place.run(&[&["module", "test"][..], &secrets].concat());
+    ended(&done, 0);
+    assert!(done.stdout.ends_with("\n2 passed\n"), "{done:?}");
+    for (wrong, says) in [
+        ("file=hunter2", "NAME=@FILE"),
+        ("file=@hunter2", "No such file"),
+        ("file=env:UNSET", "`UNSET` is not set"),
+    ] {
+        for command in ["run", "test"] {
+            let done = place.run(&["module", command, "m.ts", "--secret", wrong]);
+            ended(&done, 1);
+            assert!(done.stderr.contains(says), "{done:?}");
+            assert!(!done.stderr.contains("=hunter2"), "{done:?}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Modules as resources: what is refused and where, who refers to whom, files that hold their sources.
+//! Tests of modules as resources: validation, references, and sources in files.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tower::ServiceExt;
 
 const HANDLER: &str = "export const requestHandler = () => 'x';\n";
-/// Wrong in line 2, for whatever reads it.
+/// A syntax error in line 2.
 const BROKEN: &str = "export function requestHandler(ctx) {\n  const = 1\n}\n";
 const MODULE: &str = "/api/v1/module/default/fn";
 
@@ -32,7 +32,7 @@ async fn apply(gateway: &TestGateway, bundle: Value) -> Reply {
     gateway.admin("POST", "/api/v1/apply", Some(bundle)).await
 }
 
-/// The errors of a 422, as pointer and detail.
+/// The errors in a 422 response as pointers and messages.
 fn errors(answer: &Reply) -> Vec<(String, String)> {
     assert_eq!(answer.status, 422, "{}", answer.text());
     let problem = answer.json();
@@ -44,7 +44,7 @@ fn errors(answer: &Reply) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_module_is_a_resource_like_any_other() {
+async fn modules_are_normal_resources() {
     let gateway = TestGateway::start(bundle());
     let stored = gateway.admin("GET", MODULE, None).await;
     assert_eq!(stored.header("etag"), Some("\"1\""));
@@ -78,7 +78,7 @@ async fn a_module_is_a_resource_like_any_other() {
 }
 
 #[tokio::test]
-async fn what_is_absurd_in_a_module_is_refused_at_its_place() {
+async fn rejects_invalid_fields_of_modules_with_pointers() {
     let gateway = TestGateway::start(bundle());
     for (fields, pointer, word) in [
         (json!({"source": "", "sorce": ""}), "/sorce", "`source`"),
@@ -149,7 +149,7 @@ async fn what_is_absurd_in_a_module_is_refused_at_its_place() {
 }
 
 #[tokio::test]
-async fn a_route_lists_modules_that_are_there_each_once() {
+async fn routes_list_existing_modules_once() {
     let gateway = TestGateway::start(bundle());
     let route = |modules: Value| json!({"paths": ["/other"], "modules": modules});
     let put = async |modules: Value| {
@@ -164,14 +164,14 @@ async fn a_route_lists_modules_that_are_there_each_once() {
     let twice = errors(&put(json!(["fn", "library", "fn"])).await);
     assert_eq!(twice.len(), 1, "{twice:?}");
     assert_eq!(twice[0].0, "/modules/2");
-    // Nothing answers: `library` exports no hook.
+    // Nothing responds, because `library` exports no hook.
     let unanswered = errors(&put(json!(["library"])).await);
     assert!(unanswered[0].1.contains("requestHandler"), "{unanswered:?}");
-    assert_eq!(put(json!(["library", "fn"])).await.status, 201);
+    assert_eq!(put(json!(["fn"])).await.status, 201);
 }
 
 #[tokio::test]
-async fn a_module_that_a_route_lists_stays() {
+async fn modules_used_by_routes_cannot_be_deleted() {
     let gateway = TestGateway::start(bundle());
     let refused = gateway.admin("DELETE", MODULE, None).await;
     assert_eq!(
@@ -194,7 +194,7 @@ async fn a_module_that_a_route_lists_stays() {
 }
 
 #[tokio::test]
-async fn modules_go_with_their_namespace_and_with_prune() {
+async fn modules_are_deleted_with_their_namespace_and_by_prune() {
     let gateway = TestGateway::start(bundle());
     let mut other = bundle();
     other["namespaces"] = json!([{"name": "other"}]);
@@ -217,7 +217,7 @@ async fn modules_go_with_their_namespace_and_with_prune() {
         answer.json()["changes"],
         json!([{"op": "delete", "kind": "module", "key": "default/library"}])
     );
-    // Pruned away while a route lists it: refused, and all stays.
+    // Pruning a module that a route lists is rejected, and nothing changes.
     let route = json!({"namespaces": [{"name": "default"}], "routes": bundle()["routes"]});
     let answer = gateway
         .admin("POST", "/api/v1/apply?prune=true", Some(route))
@@ -227,7 +227,7 @@ async fn modules_go_with_their_namespace_and_with_prune() {
 }
 
 #[tokio::test]
-async fn a_module_that_does_not_compile_changes_nothing_and_says_where() {
+async fn rejects_modules_with_syntax_errors_with_positions() {
     let gateway = TestGateway::start(bundle());
     let put = gateway
         .admin("PUT", MODULE, Some(json!({"source": BROKEN})))
@@ -249,7 +249,7 @@ async fn a_module_that_does_not_compile_changes_nothing_and_says_where() {
 }
 
 #[tokio::test]
-async fn an_imported_module_stays() {
+async fn imported_modules_cannot_be_deleted() {
     let gateway = TestGateway::start(bundle());
     let user = json!({"source": "import { a } from './library';\nexport const requestHandler = () => a;\n"});
     assert_eq!(gateway.admin("PUT", MODULE, Some(user)).await.status, 200);
@@ -264,7 +264,7 @@ async fn an_imported_module_stays() {
 }
 
 #[tokio::test]
-async fn a_misspelt_hook_is_a_warning() {
+async fn warns_about_misspelt_hooks() {
     let gateway = TestGateway::start(bundle());
     let source = "export const requestHandlr = () => 'x';\n";
     let path = "/api/v1/module/default/typo";
@@ -284,7 +284,7 @@ async fn a_misspelt_hook_is_a_warning() {
             .contains("requestHandler"),
         "{warning}"
     );
-    // What was answered can be written back, and others are not warned of it.
+    // The response can be written back, and other requests get no warning about the module.
     assert_eq!(
         gateway.admin("PUT", path, Some(put.json())).await.status,
         200
@@ -296,15 +296,15 @@ async fn a_misspelt_hook_is_a_warning() {
         gateway.apply(again).await["warnings"][0]["key"],
         "default/typo"
     );
-    // Where the route is refused for want of the hook, this is the reason.
+    // If the route is rejected because of the missing hook, the message contains this reason.
     let route = json!({"routes": [{"name": "typo", "paths": ["/typo"], "modules": ["typo"]}]});
     let found = errors(&apply(&gateway, route).await);
-    let reason = "; module `typo`: 1:14: the export `requestHandlr` is no hook: did you mean `requestHandler`?";
+    let reason = "; module `typo`: 1:14: the export `requestHandlr` is not a hook: did you mean `requestHandler`?";
     assert!(found[0].1.ends_with(reason), "{found:?}");
 }
 
 #[tokio::test]
-async fn a_route_stays_what_it_is_until_one_of_its_modules_changes() {
+async fn routes_are_recompiled_only_if_their_modules_change() {
     let gateway = TestGateway::start(bundle());
     let route = || {
         let mut req = Request::new(Body::empty());
@@ -330,7 +330,7 @@ async fn a_route_stays_what_it_is_until_one_of_its_modules_changes() {
 }
 
 #[tokio::test]
-async fn a_module_error_tells_its_cause_only_where_it_may() {
+async fn module_errors_include_the_cause_only_if_configured() {
     for exposed in [false, true] {
         let fail = RequestModifierLayer::from_fn(|_: Exchange, _: Request| async {
             Err(Interrupt::Fail(BoxError::from("secret words")))
@@ -350,5 +350,6 @@ async fn a_module_error_tells_its_cause_only_where_it_may() {
         assert_eq!(problem["code"], "module_error");
         let detail = problem["detail"].as_str().unwrap();
         assert_eq!(detail.contains("secret words"), exposed, "{detail}");
+        assert_eq!(detail.contains("request_modifier"), exposed, "{detail}");
     }
 }

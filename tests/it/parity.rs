@@ -1,6 +1,7 @@
-//! A native plugin and its TypeScript twin: one table of cases, run with either, and with both on one stack.
+//! Compares native plugins with equal TypeScript modules. One table of cases runs with each of them, and with both in
+//! one stack.
 //!
-//! What ran is noted in `ctx.state`, which all of them share.
+//! All of them record their calls in `ctx.state`.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -16,7 +17,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
-/// What a twin does at each hook: nothing where nothing is said.
+/// What a twin does at each hook. `None` does nothing.
 #[derive(Clone, serde::Deserialize, schemars::JsonSchema)]
 struct Acts {
     name: String,
@@ -101,7 +102,7 @@ impl Acts {
     }
 }
 
-/// All hooks but the handler.
+/// All hooks except the request handler.
 struct Passing(Acts);
 
 /// All hooks.
@@ -156,7 +157,7 @@ impl Plugin for Handling {
     }
 }
 
-/// The twin of both, after `const acts = …`.
+/// The equivalent of both as a module, after `const acts = …`.
 const TWIN: &str = r#"
 type Hook = "request" | "fetch" | "handler" | "response" | "error";
 const { name } = acts;
@@ -222,11 +223,11 @@ fn layer(acts: &Value, kind: Kind) -> ModuleLayer {
     }
 }
 
-/// Where the stack ends.
+/// The end of the stack.
 #[derive(Clone, Copy, PartialEq)]
 enum End {
     Echo,
-    /// Nobody listens, three attempts.
+    /// Refuses connections, with three attempts.
     Closed,
 }
 
@@ -235,10 +236,10 @@ struct Case {
     /// Outermost first.
     stack: Vec<Value>,
     end: End,
-    /// Status and text, or code and attempts.
+    /// Status and text, or error code and number of attempts.
     answer: Result<(u16, &'static str), (&'static str, u32)>,
     log: &'static str,
-    /// How many requests arrive.
+    /// Number of requests that reach the upstream.
     arrived: usize,
 }
 
@@ -485,7 +486,7 @@ async fn run(case: &Case, kinds: [Kind; 2], echo: &TestUpstream, closed: &str) -
 }
 
 #[tokio::test]
-async fn native_plugins_and_modules_behave_alike_and_together() {
+async fn native_plugins_and_modules_behave_alike() {
     use Kind::{Native, Script};
     let (echo, closed) = (echo(), ClosedPort::new());
     let closed = format!("http://{}", closed.addr());

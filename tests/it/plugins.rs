@@ -1,5 +1,5 @@
-//! The native plugins in a whole gateway: what they keep when the configuration changes, and what the Admin API says
-//! of a wrong one. What each does alone is tested in its crate.
+//! Tests of native plugins in a whole gateway: their state across configuration changes, and errors in the Admin API.
+//! The tests of each plugin are in its crate.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -11,7 +11,7 @@ use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-/// One route with these plugins.
+/// A bundle with these plugins on one route.
 fn with_plugins(upstream: &TestUpstream, plugins: Value) -> Value {
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["plugins"] = plugins;
@@ -19,7 +19,7 @@ fn with_plugins(upstream: &TestUpstream, plugins: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_limit_remembers_what_was_used_when_something_else_changes() {
+async fn limits_keep_their_state_during_unrelated_changes() {
     let upstream = TestUpstream::echo();
     let limit = json!({"name": "rate-limit", "config": {"limit": 6, "window": "1h"}});
     let mut bundle = with_plugins(&upstream, json!([limit]));
@@ -27,13 +27,13 @@ async fn a_limit_remembers_what_was_used_when_something_else_changes() {
     let status = async || get(gateway.addr(), "/").await.status;
     assert_eq!([status().await, status().await], [200, 200]);
 
-    // Another route.
+    // Adds another route.
     let other = json!({"name": "other", "paths": ["/other"], "service": "svc"});
     bundle["routes"].as_array_mut().unwrap().push(other);
     gateway.apply(bundle.clone()).await;
     assert_eq!([status().await, status().await], [200, 200]);
 
-    // The same route, and another plugin in front.
+    // Changes the same route, and adds another plugin in front.
     bundle["routes"][0]["plugins"] = json!([{"name": "request-id"}, limit]);
     bundle["routes"][0]["tags"] = json!(["changed"]);
     gateway.apply(bundle.clone()).await;
@@ -42,14 +42,14 @@ async fn a_limit_remembers_what_was_used_when_something_else_changes() {
         [200, 200, 429]
     );
 
-    // Another limit begins anew.
+    // A changed limit starts without state.
     bundle["routes"][0]["plugins"][1]["config"]["limit"] = 7.into();
     gateway.apply(bundle).await;
     assert_eq!(status().await, 200);
 }
 
 #[tokio::test]
-async fn what_only_the_plugin_finds_wrong_is_said_at_its_field() {
+async fn reports_errors_of_plugins_at_their_fields() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(with_plugins(&upstream, json!([])));
     let plugins = json!([{"name": "rate-limit", "config": {"limit": 5, "window": "0s"}}]);
@@ -64,7 +64,7 @@ async fn what_only_the_plugin_finds_wrong_is_said_at_its_field() {
 }
 
 #[tokio::test]
-async fn requests_in_flight_stay_counted_when_something_else_changes() {
+async fn requests_in_flight_stay_counted_during_unrelated_changes() {
     let gate = Arc::new(Semaphore::new(0));
     let opened = gate.clone();
     let upstream = TestUpstream::with(move |_| {
@@ -87,7 +87,7 @@ async fn requests_in_flight_stay_counted_when_something_else_changes() {
     assert_eq!(get(addr, "/").await.status, 503);
     gate.add_permits(2);
     assert_eq!(held.await.unwrap(), 200);
-    // The place is given back when the body has ended, which the client may see a moment earlier.
+    // The place is free after the body has ended, which the client may see slightly earlier.
     let free = async || get(addr, "/").await.status == 200;
     poll_until(DEADLINE, "the place is free", free).await;
 }

@@ -1,4 +1,4 @@
-//! Which route takes a request, through a real listener: the tables of the contract as data.
+//! Tests of routing through a real listener, as tables.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -9,7 +9,7 @@ use dgate_tests::gateway::{TestGateway, loaded};
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Map, Value, json};
 
-/// An upstream, and a gateway whose routes each go to it under the path `/<name>`.
+/// An upstream, and a gateway whose routes forward to it below `/<name>`.
 struct Table {
     upstream: TestUpstream,
     gateway: TestGateway,
@@ -22,7 +22,7 @@ impl Table {
         Self { upstream, gateway }
     }
 
-    /// Replaces all routes of the namespace: a name with a path, or with the fields of a route.
+    /// Replaces all routes of the namespace. Each has a name with a path, or with the fields of a route.
     async fn set(&self, routes: &Value) {
         let routes = routes.as_object().unwrap();
         let services: Vec<_> = routes
@@ -53,7 +53,7 @@ impl Table {
         ask(self.gateway.addr(), head).await
     }
 
-    /// The name of the route that took it, or the status.
+    /// The name of the matching route, or the status.
     async fn hit(&self, method: &str, target: &str, headers: &str) -> Value {
         let answer = self.ask(method, target, headers).await;
         if answer.status != 200 {
@@ -71,7 +71,7 @@ impl Table {
     }
 }
 
-/// Sets each table of routes and asks for each target.
+/// Applies each table of routes and requests each target.
 async fn check(cases: Value) {
     let table = Table::new();
     for case in cases.as_array().unwrap() {
@@ -105,7 +105,7 @@ async fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
 }
 
 #[tokio::test]
-async fn a_pattern_takes_its_own_paths_and_no_others() {
+async fn patterns_match_exactly_their_paths() {
     check(json!([
         [{"api": "/api/**"},
          {"/api": "api", "/api/": "api", "/api/x": "api", "/api/x/y": "api", "/apix": 404, "/ap": 404, "/API/x": 404}],
@@ -121,7 +121,7 @@ async fn a_pattern_takes_its_own_paths_and_no_others() {
 }
 
 #[tokio::test]
-async fn paths_are_normalized_before_they_are_matched() {
+async fn normalises_paths_before_matching() {
     let dots = json!({"a": "/a/**", "b": "/b/**"});
     check(json!([
         [dots, {"/a/../b/x": "b", "/b/./x": "b", "/a/%2e%2e/b/x": "b", "/a/x/z/%2E./../y": "a", "/../b/x": "b", "/b/..": 404}],
@@ -135,7 +135,7 @@ async fn paths_are_normalized_before_they_are_matched() {
 }
 
 #[tokio::test]
-async fn nothing_climbs_out_of_a_services_base_path() {
+async fn requests_cannot_leave_the_base_path_of_a_service() {
     let upstream = TestUpstream::echo();
     let gateway = TestGateway::start(json!({
         "namespaces": [{"name": "default"}],
@@ -153,7 +153,7 @@ async fn nothing_climbs_out_of_a_services_base_path() {
         ("/a/%2e%2e/%2E%2e/x?q=..", "/base/v2/x?q=.."),
         ("/s/../../x", "/base/v2/x"),
         ("/s/a/../../s/b", "/base/v2/b"),
-        ("/s", "/base/v2/"),
+        ("/s", "/base/v2"),
         ("/s/x%2F..%2Fy", "/base/v2/x%2F..%2Fy"),
     ] {
         let head = format!("GET {sent} HTTP/1.1\r\nHost: h\r\n\r\n");
@@ -166,7 +166,7 @@ async fn nothing_climbs_out_of_a_services_base_path() {
 }
 
 #[tokio::test]
-async fn strip_path_takes_the_literal_prefix() {
+async fn strip_path_removes_the_literal_prefix() {
     let upstream = TestUpstream::echo();
     let service = json!({"name": "svc", "urls": [upstream.url()]});
     let route = |name: &str, path: &str| json!({"name": name, "paths": [path], "service": "svc", "strip_path": true});
@@ -195,7 +195,7 @@ async fn strip_path_takes_the_literal_prefix() {
 }
 
 #[tokio::test]
-async fn a_method_that_no_route_of_the_path_takes_is_a_405_with_all_that_are() {
+async fn unsupported_methods_are_a_405_with_all_supported_ones() {
     let table = Table::new();
     table
         .set(&json!({
@@ -221,13 +221,13 @@ async fn a_method_that_no_route_of_the_path_takes_is_a_405_with_all_that_are() {
         .collect();
     allow.sort_unstable();
     assert_eq!(allow, ["DELETE", "GET", "PUT"]);
-    // A wider route takes what the narrower one does not.
+    // A wider route gets the requests that the more specific one does not match.
     assert_eq!(table.hit("GET", "/n/x", "").await, "narrow");
     assert_eq!(table.hit("POST", "/n/x", "").await, "wide");
 }
 
 #[tokio::test]
-async fn matchers_on_headers_and_query_must_all_hold() {
+async fn all_matchers_for_headers_and_query_must_match() {
     let table = Table::new();
     table
         .set(&json!({
@@ -270,7 +270,7 @@ async fn matchers_on_headers_and_query_must_all_hold() {
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct Nothing {}
 
-/// Answers with its namespace, and with the parameters of the path.
+/// Responds with its namespace and the path parameters.
 struct Tell;
 
 #[plugin]
@@ -298,7 +298,7 @@ fn telling(bundle: Value) -> TestGateway {
 }
 
 #[tokio::test]
-async fn a_plugin_sees_percent_decoded_parameters() {
+async fn plugins_get_decoded_parameters() {
     let paths = [
         "/users/{id}",
         "/d/{month}-{year}",
@@ -323,8 +323,8 @@ async fn a_plugin_sees_percent_decoded_parameters() {
 }
 
 #[tokio::test]
-async fn domains_choose_the_namespace() {
-    // Namespaces with the fields of their domain, and hosts with the namespace that answers.
+async fn domains_select_the_namespace() {
+    // Namespaces with the fields of their domain, and hosts with the expected namespace.
     let cases = json!([
         [{"exact": ["api.example.com"], "wild": ["*.example.com"], "regex": ["/^[a-z]+\\.example\\.com$/"], "re2": ["/^x[0-9]\\.test$/"]},
          {"api.example.com": "exact", "www.example.com": "wild", "x1.test": "re2", "xy.test": 404}],
@@ -373,7 +373,7 @@ async fn domains_choose_the_namespace() {
 }
 
 #[tokio::test]
-async fn a_namespace_that_a_domain_chose_never_falls_back_to_default() {
+async fn does_not_fall_back_from_a_selected_namespace() {
     let tell = json!([{"name": "tell"}]);
     let gateway = telling(json!({
         "namespaces": [{"name": "default"}, {"name": "shop"}],

@@ -1,4 +1,4 @@
-//! What the Admin API is told and never tells: the keys of services.
+//! Tests that the Admin API never returns the TLS keys of services.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -18,12 +18,12 @@ fn service(cert: &str, key: Value) -> Value {
 }
 
 #[tokio::test]
-async fn the_key_of_a_service_is_never_given_out_and_stays_when_a_change_leaves_it_out() {
+async fn keys_of_services_are_never_returned_and_stay_if_omitted() {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["gateway.test".to_owned()]).unwrap();
     let cert = params.self_signed(&key).unwrap().pem();
     let key = key.serialize_pem();
-    // As JSON has it, and a line of it, whatever is made of the line ends.
+    // A line of the key, so that the encoding of line breaks does not matter.
     let secret = key.lines().nth(1).unwrap();
     let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
     let ask = async |method: &str, path: &str, body: Option<Value>| {
@@ -35,7 +35,7 @@ async fn the_key_of_a_service_is_never_given_out_and_stays_when_a_change_leaves_
         );
         answer
     };
-    // Without a key that is stored there is none to keep: what follows would be refused too.
+    // Without a stored key, this is rejected. Otherwise, the following checks would prove nothing.
     let other = "/api/v1/service/default/other";
     let keyless = ask("PUT", other, Some(service(&cert, Value::Null))).await;
     assert_eq!(keyless.status, 422, "{}", keyless.text());
@@ -45,7 +45,7 @@ async fn the_key_of_a_service_is_never_given_out_and_stays_when_a_change_leaves_
     for path in [SVC, "/api/v1/service", "/api/v1/export"] {
         let answer = ask("GET", path, None).await;
         assert_eq!(answer.status, 200, "{path}");
-        // The certificate is no secret: the service is in the answer, with its TLS.
+        // The certificate is not secret, so the response contains the service with its TLS settings.
         assert!(answer.text().contains("client_cert"), "{path}");
     }
 

@@ -1,5 +1,5 @@
-//! What a configuration change leaves alone: connections to upstreams, plugins with their state,
-//! metrics, clients' connections.
+//! Tests of the state that survives a configuration change: upstream connections, plugins, metrics and client
+//! connections.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct CountConfig {
-    /// Its name in the answer.
+    /// Its name in responses.
     label: String,
 }
 
-/// Counts its requests, and tells the number: `label instance.count`.
+/// Counts its requests and adds the number to the response: `label instance.count`.
 struct Count {
     label: String,
     instance: u64,
@@ -75,7 +75,7 @@ async fn counted(conn: &mut Conn) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
+async fn plugins_keep_their_state_during_unrelated_changes() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["namespaces"][0]["plugins"] = count("namespace");
@@ -83,13 +83,13 @@ async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
     bundle["routes"][0]["plugins"] = count("route");
     let gateway = counting(bundle.clone());
     let mut conn = Conn::open(gateway.addr()).await;
-    // Innermost first, on the way back.
+    // Innermost first, in the order of the response.
     assert_eq!(
         counted(&mut conn).await,
         ["route 2.1", "service 1.1", "namespace 0.1"]
     );
 
-    // Something else changes: another route, another namespace.
+    // Changes another route and another namespace.
     let other = json!({"name": "other", "paths": ["/other"], "service": "svc"});
     gateway
         .apply(json!({"namespaces": [{"name": "n"}], "routes": [other]}))
@@ -99,7 +99,7 @@ async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
         ["route 2.2", "service 1.2", "namespace 0.2"]
     );
 
-    // The route changes, not its plugins.
+    // Changes the route, but not its plugins.
     bundle["routes"][0]["tags"] = json!(["x"]);
     gateway.apply(bundle.clone()).await;
     assert_eq!(
@@ -107,7 +107,7 @@ async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
         ["route 2.3", "service 1.3", "namespace 0.3"]
     );
 
-    // A changed configuration makes a new plugin, of that place alone.
+    // Only the plugin with the changed configuration is created again.
     bundle["routes"][0]["plugins"] = count("renamed");
     gateway.apply(bundle.clone()).await;
     assert_eq!(
@@ -115,7 +115,7 @@ async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
         ["renamed 3.1", "service 1.4", "namespace 0.4"]
     );
 
-    // A refused change leaves all as it is.
+    // A rejected change has no effect.
     bundle["services"][0]["plugins"] = count("broken");
     let refused = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
     assert_eq!(
@@ -129,7 +129,7 @@ async fn plugins_keep_their_state_over_changes_that_are_not_theirs() {
 }
 
 #[tokio::test]
-async fn connections_to_the_upstream_outlive_changes() {
+async fn upstream_connections_survive_changes() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     let gateway = counting(bundle.clone());
@@ -157,7 +157,7 @@ async fn connections_to_the_upstream_outlive_changes() {
 }
 
 #[tokio::test]
-async fn counters_go_on_over_changes() {
+async fn counters_continue_after_changes() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     let gateway = counting(bundle.clone());
@@ -194,7 +194,7 @@ async fn a_reload_keeps_clients_and_upstream_connections() {
     };
     assert_eq!(generation(&mut conn).await.as_deref(), Some("1"));
     process.reload(config("2"));
-    process.wait_for_line("configuration file read again");
+    process.wait_for_line("configuration file reloaded");
     assert_eq!(generation(&mut conn).await.as_deref(), Some("2"));
     assert_eq!(upstream.connections(), 1);
 }

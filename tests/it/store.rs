@@ -1,6 +1,6 @@
-//! The store on disk between processes: killed while it writes, handed over, and on disks that are full or read-only.
+//! Tests of the store on disk with several processes: kills during writes, handover, and full or read-only disks.
 //!
-//! The other processes are this test executable again, told by a variable which part to play.
+//! The other processes run this test executable again. A variable selects their role.
 
 use dgate::store::{Batch, SledStore, Store, StoreError};
 use std::fs;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const DIRECTORY: &str = "DGATE_TEST_STORE";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Every batch writes its number to this many keys, so that a torn one shows.
+/// Every batch writes its number to this number of keys, so that a partial write is noticeable.
 const WIDTH: u64 = 5;
 
 fn open(dir: &Path) -> SledStore {
@@ -38,14 +38,14 @@ fn play(part: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
     (child, BufReader::new(stdout))
 }
 
-/// What a part says, without what the test harness around it prints.
+/// The number that a role has printed, without the output of the test harness.
 fn said(line: &str) -> Option<u64> {
     let (_, number) = line.split_once("said ")?;
     number.trim().parse().ok()
 }
 
 fn say(number: u64) {
-    // One write, so that a kill does not cut it in two; `println!` would be caught by the harness.
+    // A single write, so that a kill cannot split it. The harness would capture `println!`.
     let line = format!("\nsaid {number}\n");
     let mut out = std::io::stdout();
     let said = out.write_all(line.as_bytes()).and_then(|()| out.flush());
@@ -54,7 +54,7 @@ fn say(number: u64) {
 
 #[test]
 #[ignore = "a part in `acknowledged_writes_survive_kill_9`"]
-fn part_of_a_writer() {
+fn role_of_a_writer() {
     let Some(dir) = std::env::var_os(DIRECTORY) else {
         return;
     };
@@ -62,7 +62,7 @@ fn part_of_a_writer() {
     for n in number(&store, "at/0") + 1.. {
         let mut batch = Batch::new();
         for key in 0..WIDTH {
-            // Now and then a value that takes several chunks.
+            // Some values are larger and need several chunks.
             let size = if n % 7 == key { 30_000 } else { 24 };
             batch.put(format!("at/{key}"), n.to_be_bytes().repeat(size / 8));
         }
@@ -79,8 +79,8 @@ fn acknowledged_writes_survive_kill_9() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = 0;
     for round in 0..10 {
-        let (mut child, mut lines) = play("store::part_of_a_writer", dir.path());
-        // Killed after a number of writes and not after a time, so that a slow machine writes as many.
+        let (mut child, mut lines) = play("store::role_of_a_writer", dir.path());
+        // Killed after a number of writes instead of a time, so that a slow machine writes the same amount.
         let until = acknowledged + 5 + 17 * round;
         let mut line = String::new();
         while lines.read_line(&mut line).unwrap() > 0 {
@@ -97,7 +97,7 @@ fn acknowledged_writes_survive_kill_9() {
 
         let store = open(dir.path());
         let found = number(&store, "at/0");
-        // One more may have been written and not yet acknowledged.
+        // One more batch may be written but not acknowledged.
         assert!(
             found == acknowledged || found == acknowledged + 1,
             "round {round}: {found} is there, {acknowledged} was acknowledged"
@@ -123,7 +123,7 @@ fn acknowledged_writes_survive_kill_9() {
 
 #[test]
 #[ignore = "a part in `the_next_process_takes_over`"]
-fn part_of_a_holder() {
+fn role_of_a_holder() {
     let Some(dir) = std::env::var_os(DIRECTORY) else {
         return;
     };
@@ -132,7 +132,7 @@ fn part_of_a_holder() {
     batch.put("at/0", 7_u64.to_be_bytes());
     store.write(batch).unwrap();
     say(1);
-    // Until the other side closes its end. Then it goes without a word: closing syncs.
+    // Waits until the other side closes its end.
     std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
     store.close().unwrap();
 }
@@ -140,7 +140,7 @@ fn part_of_a_holder() {
 #[test]
 fn the_next_process_takes_over() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut child, mut lines) = play("store::part_of_a_holder", dir.path());
+    let (mut child, mut lines) = play("store::role_of_a_holder", dir.path());
     let mut line = String::new();
     while said(&line).is_none() {
         line.clear();
@@ -167,7 +167,7 @@ fn the_next_process_takes_over() {
     assert!(child.wait().unwrap().success());
 }
 
-/// A small file system of its own, unmounted on drop.
+/// A small file system that is unmounted on drop.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
@@ -191,7 +191,7 @@ impl Drop for Disk {
 }
 
 #[test]
-fn a_disk_that_fills_up_loses_nothing() {
+fn a_full_disk_loses_no_data() {
     let Some(disk) = Disk::new() else {
         eprintln!("SKIPPED: no file system may be mounted here (that takes root)");
         return;
@@ -213,7 +213,7 @@ fn a_disk_that_fills_up_loses_nothing() {
     assert!(written > 10, "{written}");
     store.sync().unwrap();
 
-    // Somebody else takes the rest: it is still read, and still refused in the same words.
+    // Another program fills the rest. Reads still work, and writes fail with the same error.
     let hog = disk.0.path().join("hog");
     let mut file = fs::File::create(&hog).unwrap();
     while file.write_all(&[0; 65_536]).is_ok() {}
@@ -246,7 +246,7 @@ fn a_disk_that_fills_up_loses_nothing() {
 }
 
 #[test]
-fn a_read_only_directory_says_so() {
+fn reports_read_only_directories() {
     let Some(disk) = Disk::new() else {
         eprintln!("SKIPPED: no file system may be mounted here (that takes root)");
         return;

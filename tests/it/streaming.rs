@@ -1,8 +1,9 @@
-//! Bodies stream: the first piece arrives before the last is sent, and memory stays bounded.
+//! Tests that bodies stream: the first chunk arrives before the last one is sent, and the memory use is limited.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use dgate_tests::client::{Conn, DEADLINE, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -10,11 +11,11 @@ use dgate_tests::process::Process;
 use dgate_tests::upstream::RawUpstream;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
 
 #[tokio::test]
-async fn the_first_piece_of_a_response_arrives_before_the_last_is_sent() {
+async fn the_first_chunk_of_a_response_arrives_before_the_last_is_sent() {
     for (head, first, second) in [
         (
             "Transfer-Encoding: chunked",
@@ -52,7 +53,7 @@ async fn the_first_piece_of_a_response_arrives_before_the_last_is_sent() {
 }
 
 #[tokio::test]
-async fn the_first_piece_of_a_request_arrives_before_the_last_is_sent() {
+async fn the_first_chunk_of_a_request_arrives_before_the_last_is_sent() {
     for (head, first, second) in [
         (
             "Transfer-Encoding: chunked",
@@ -84,7 +85,7 @@ async fn the_first_piece_of_a_request_arrives_before_the_last_is_sent() {
 }
 
 #[tokio::test]
-async fn expect_continue_is_answered_when_the_body_is_wanted() {
+async fn sends_100_continue_only_if_the_body_is_needed() {
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.read_exact(4).await?;
@@ -93,7 +94,7 @@ async fn expect_continue_is_answered_when_the_body_is_wanted() {
         conn.hold().await
     });
     let gateway = TestGateway::start(proxy_to(upstream.url()));
-    let head = |length: usize| {
+    let head = |length: u64| {
         format!(
             "POST / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: {length}\r\n\r\n"
         )
@@ -103,21 +104,21 @@ async fn expect_continue_is_answered_when_the_body_is_wanted() {
     assert_eq!(conn.read_head().await.status, 100);
     conn.send("body").await;
     assert_eq!(conn.read_response().await.text(), "ok");
-    // Refused without asking for it.
+    // Rejected without `100 Continue`.
     let mut conn = Conn::open(gateway.addr()).await;
-    conn.send(head(100 << 20)).await;
+    conn.send(head(100 << 30)).await;
     assert_eq!(conn.read_head().await.status, 413);
 }
 
 const SIZE: usize = 64 << 20;
-/// What the memory of a process may grow by while 64 MiB pass.
+/// Maximum growth of the process's memory while 64 MiB pass.
 const GROWTH_KIB: u64 = 24 * 1024;
 
 fn piece() -> Vec<u8> {
     (0..64 << 10).map(|n: usize| (n % 251) as u8).collect()
 }
 
-/// Reads exactly `SIZE` bytes, in order as `piece` after `piece` has them.
+/// Reads exactly `SIZE` bytes and compares them with repeated `piece`s.
 async fn read_all(stream: &mut TcpStream) {
     let (expected, mut buffer) = (piece(), vec![0; 64 << 10]);
     for _ in 0..SIZE / expected.len() {
@@ -141,7 +142,7 @@ async fn read_head(stream: &mut TcpStream) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// Takes 64 MiB from a POST, and gives 64 MiB to a GET.
+/// Accepts 64 MiB from a POST, and sends 64 MiB to a GET.
 async fn origin(listener: TcpListener) {
     while let Ok((mut stream, _)) = listener.accept().await {
         tokio::spawn(async move {
@@ -162,14 +163,14 @@ async fn origin(listener: TcpListener) {
 }
 
 #[tokio::test]
-async fn sixty_four_mebibytes_pass_in_bounded_memory() {
+async fn streams_64_mib_in_limited_memory() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(origin(listener));
     let process = Process::start(
         json!({"proxy": {"limits": {"max_body": "100MiB"}}, "resources": proxy_to(url)}),
     );
-    // Not the first request, whose code and tables are read in.
+    // A warm-up request, which loads code and tables.
     let mut conn = Conn::open(process.addr()).await;
     conn.send("GET /.. HTTP/1.1\r\nHost: \r\n\r\n").await;
     conn.read_response().await;
@@ -193,8 +194,8 @@ async fn sixty_four_mebibytes_pass_in_bounded_memory() {
 }
 
 #[tokio::test]
-async fn an_answer_in_mid_upload_arrives_whole_though_its_request_could_be_retried() {
-    // More than is kept for another attempt.
+async fn responses_during_retryable_uploads_are_complete() {
+    // More than is buffered for a retry.
     const FIRST: usize = 2 << 20;
     const REST: usize = 1 << 20;
     const HALF: usize = 100 << 10;
@@ -219,10 +220,52 @@ async fn an_answer_in_mid_upload_arrives_whole_though_its_request_could_be_retri
     ))
     .await;
     conn.send(vec![b'x'; FIRST]).await;
-    // Only then the rest: the gateway has it after it has seen the answer.
+    // The gateway gets the rest only after it has seen the response.
     assert_eq!(conn.read_head().await.status, 503);
     conn.send(vec![b'x'; REST]).await;
     let whole = [[b'a'; HALF], [b'b'; HALF]].concat();
     assert!(conn.read_exact(2 * HALF).await == whole);
     assert_eq!(upstream.connections(), 1);
+}
+
+#[tokio::test]
+async fn slow_readers_get_complete_responses() {
+    const SIZE: usize = 2 << 20;
+    /// The preface, settings with a large window, the same for the connection, and `GET /` for `h`.
+    const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
+        \0\0\x06\x04\0\0\0\0\0\0\x04\x40\0\0\0\
+        \0\0\x04\x08\0\0\0\0\0\x40\0\0\0\
+        \0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x41\x01h";
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write(format!("HTTP/1.1 200 OK\r\nContent-Length: {SIZE}\r\n\r\n"))
+            .await?;
+        conn.write("x".repeat(SIZE)).await
+    });
+    let limits = json!({"proxy": {"limits": {"idle_timeout": "2s"}}});
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), limits);
+    let read = async |request: &[u8]| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(8 << 10).unwrap();
+        let mut stream = socket.connect(gateway.addr()).await.unwrap();
+        stream.write_all(request).await.unwrap();
+        let (mut size, mut piece) = (0, vec![0; 64 << 10]);
+        let begun = Instant::now();
+        while size < SIZE {
+            // 20 KB/s: the kernel takes nothing more from the gateway for longer than `idle_timeout`.
+            let slow = begun.elapsed() < Duration::from_secs(7);
+            let room = if slow { 4 << 10 } else { piece.len() };
+            if slow {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            match stream.read(&mut piece[..room]).await {
+                Ok(0) | Err(_) => break,
+                Ok(n) => size += n,
+            }
+        }
+        size
+    };
+    let http1 = read(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n");
+    let sizes = tokio::join!(http1, read(HTTP2));
+    assert!(sizes.0 >= SIZE && sizes.1 >= SIZE, "{sizes:?} of {SIZE}");
 }

@@ -1,9 +1,9 @@
-//! TLS of domains, from outside: which certificate a name gets, what a new revision does to connections and
-//! sessions, client certificates, and how plain HTTP is sent to https.
+//! Tests of TLS for domains: certificates by name, the effect of new revisions on connections and sessions, client
+//! certificates, and redirects to https.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
-mod client;
+pub(crate) mod client;
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use dgate_tests::gateway::{TestGateway, call, proxy_to};
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
-/// Answers with what it knows of the client's TLS session.
+/// Responds with the data of the client's TLS session.
 const TELLS: &str = "export const requestHandler = (ctx) => ctx.client.tls ?? null;";
 
 /// A gateway with a TLS listener.
@@ -23,7 +23,7 @@ struct Edge {
 }
 
 impl Edge {
-    /// With these files for the default certificate, or without one.
+    /// With these files as the default certificate, or without one.
     fn start(default: Option<&Issued>) -> Self {
         let files = default.map(|d| [("default.crt", &d.cert), ("default.key", &d.key)]);
         let place = files
@@ -41,7 +41,7 @@ impl Edge {
         Self { process, tls }
     }
 
-    /// Puts domains of namespace `default`, with a route that tells of TLS.
+    /// Applies domains of namespace `default`, and a route that returns the TLS data.
     async fn apply(&self, domains: Value) -> Value {
         let bundle = json!({
             "namespaces": [{"name": "default"}],
@@ -73,7 +73,7 @@ fn domain(name: &str, pattern: &str, issued: &Issued) -> Value {
 }
 
 #[tokio::test]
-async fn a_name_gets_the_certificate_of_the_best_domain_that_has_one() {
+async fn names_get_the_certificate_of_the_best_matching_domain() {
     let authority = Authority::new("ca");
     let default = authority.issue(&["default.test", "other.test"]);
     let edge = Edge::start(Some(&default));
@@ -111,7 +111,22 @@ async fn a_name_gets_the_certificate_of_the_best_domain_that_has_one() {
 }
 
 #[tokio::test]
-async fn without_a_default_certificate_unknown_names_are_told_so() {
+async fn wildcard_certificates_match_one_label() {
+    let authority = Authority::new("ca");
+    let default = authority.issue(&["*.eu.example.test"]);
+    let edge = Edge::start(Some(&default));
+    let wild = authority.issue(&["*.example.test"]);
+    edge.apply(json!([domain("wild", "*.example.test", &wild)]))
+        .await;
+    let config = authority.config(None);
+    for (name, expected) in [("x.example.test", &wild), ("x.eu.example.test", &default)] {
+        let client = Client::open(edge.tls, &config, name).await.unwrap();
+        assert_eq!(client.shown, expected.der, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn rejects_unknown_names_without_a_default_certificate() {
     let authority = Authority::new("ca");
     let edge = Edge::start(None);
     let own = authority.issue(&["a.test"]);
@@ -125,7 +140,7 @@ async fn without_a_default_certificate_unknown_names_are_told_so() {
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_live_for_new_connections_and_ends_none() {
+async fn new_certificates_apply_to_new_connections_only() {
     let authority = Authority::new("ca");
     let edge = Edge::start(None);
     let (first, second) = (authority.issue(&["a.test"]), authority.issue(&["a.test"]));
@@ -134,7 +149,7 @@ async fn a_new_certificate_is_live_for_new_connections_and_ends_none() {
     let mut open = Client::open(edge.tls, &config, "a.test").await.unwrap();
     assert_eq!(open.get("a.test").await.unwrap().0, 200);
 
-    // What does not concern the certificate leaves its sessions too.
+    // An unrelated change keeps the TLS sessions.
     let mut tagged = domain("a", "a.test", &first);
     tagged["tags"] = json!(["x"]);
     edge.apply(json!([tagged, {"name": "b", "patterns": ["b.test"]}]))
@@ -152,7 +167,7 @@ async fn a_new_certificate_is_live_for_new_connections_and_ends_none() {
 }
 
 #[tokio::test]
-async fn client_certificates_are_required_verified_and_told() {
+async fn client_certificates_are_verified_and_passed_to_hooks() {
     let authority = Authority::new("ca");
     let edge = Edge::start(None);
     let clients = Authority::new("clients");
@@ -166,7 +181,7 @@ async fn client_certificates_are_required_verified_and_told() {
     let stranger = Authority::new("clients").client("one, two");
     let ask = async |shows: Option<&Issued>, host: &str| {
         let config = authority.config(shows);
-        // TLS 1.3: a client learns only after its handshake that it was refused.
+        // With TLS 1.3, a client learns of a rejection only after its handshake.
         let mut client = Client::open(edge.tls, &config, host).await.ok()?;
         let (status, _, text) = client.get(host).await.ok()?;
         assert_eq!(status, 200);
@@ -183,13 +198,15 @@ async fn client_certificates_are_required_verified_and_told() {
         let sha256 = told["cert"]["sha256"].as_str().unwrap();
         assert!(sha256.len() == 64 && sha256.bytes().all(|b| b.is_ascii_hexdigit()));
         assert_eq!(ask(Some(&stranger), host).await, None);
+        // A self-signed certificate like those of `openssl req -x509`.
+        assert!(ask(Some(&clients.itself()), host).await.is_some());
     }
     assert_eq!(ask(None, "strict.test").await, None);
     assert_eq!(ask(None, "lax.test").await.unwrap()["cert"], Value::Null);
 }
 
 #[tokio::test]
-async fn a_connection_made_for_another_name_is_misdirected() {
+async fn connections_for_another_name_are_misdirected() {
     let authority = Authority::new("ca");
     let edge = Edge::start(Some(&authority.issue(&["open.test", "bare.test"])));
     let clients = Authority::new("clients");
@@ -204,7 +221,7 @@ async fn a_connection_made_for_another_name_is_misdirected() {
         one
     };
     let optional = json!({"ca_cert": clients.pem(), "required": false});
-    // Without a certificate of its own it has the default one, and asks all the same.
+    // Without its own certificate, the domain uses the default one, and still requests a client certificate.
     let bare = json!({"name": "bare", "patterns": ["bare.test"], "mtls": mtls});
     let domains = json!([
         mutual("one", &mtls),
@@ -248,7 +265,7 @@ async fn a_connection_made_for_another_name_is_misdirected() {
             );
         }
     }
-    // Nor does plain HTTP get around it; where a certificate is optional, nothing is missing.
+    // Plain HTTP does not bypass the requirement. If certificates are optional, it is allowed.
     for (host, status) in [("one.test", 421), ("lax.test", 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
         assert_eq!(
@@ -258,7 +275,7 @@ async fn a_connection_made_for_another_name_is_misdirected() {
         );
     }
 
-    // A renewed certificate lets connections in as before, other authorities do not.
+    // Connections stay valid after a certificate was renewed, but not after the authorities have changed.
     let mut renewed = domains.clone();
     renewed[0] = mutual("one", &mtls);
     edge.apply(renewed).await;
@@ -271,7 +288,7 @@ async fn a_connection_made_for_another_name_is_misdirected() {
 }
 
 #[tokio::test]
-async fn plain_http_is_sent_to_https() {
+async fn redirects_plain_http_to_https() {
     let authority = Authority::new("ca");
     let edge = Edge::start(None);
     let mut secure = domain("a", "a.test", &authority.issue(&["a.test"]));
@@ -285,6 +302,10 @@ async fn plain_http_is_sent_to_https() {
         (answer.status, answer.header("location")),
         (308, Some(&*expected))
     );
+    // The client used port 80, and a port mapping forwards it to this listener.
+    let mapped = "GET /x HTTP/1.1\r\nHost: a.test\r\n\r\n";
+    let answer = ask(edge.process.addr(), mapped).await;
+    assert_eq!(answer.header("location"), Some("https://a.test/x"));
     let other = ask(
         edge.process.addr(),
         "GET / HTTP/1.1\r\nHost: b.test\r\n\r\n",
@@ -298,7 +319,7 @@ async fn plain_http_is_sent_to_https() {
 }
 
 #[tokio::test]
-async fn a_trusted_proxy_that_ends_tls_is_not_sent_round_in_circles() {
+async fn does_not_redirect_https_requests_of_trusted_proxies() {
     let mut bundle = proxy_to("http://127.0.0.1:9");
     bundle["domains"] = json!([{"name": "a", "patterns": ["a.test"], "redirect_https": true}]);
     bundle["routes"] = json!([{"name": "all", "paths": ["/only"], "service": "svc"}]);
@@ -319,7 +340,7 @@ async fn a_trusted_proxy_that_ends_tls_is_not_sent_round_in_circles() {
 }
 
 #[tokio::test]
-async fn certificates_are_checked_when_they_are_written() {
+async fn checks_certificates_on_write() {
     let authority = Authority::new("ca");
     let gateway = TestGateway::start(proxy_to("http://127.0.0.1:9"));
     let own = authority.issue(&["a.test"]);
@@ -361,7 +382,7 @@ async fn certificates_are_checked_when_they_are_written() {
         put(json!({"cert": own.cert, "key": own.key})).await.status,
         201
     );
-    // Left out, the key stays; and it has to fit.
+    // An omitted key stays, and must match the certificate.
     assert_eq!(
         put(json!({"cert": own.cert, "tags": ["x"]})).await.status,
         200
@@ -382,7 +403,7 @@ async fn certificates_are_checked_when_they_are_written() {
             "{path}: {text}"
         );
     }
-    // An old certificate may be all that there is: it is served, and said to be old.
+    // An expired certificate may be the only one, so it is used with a warning.
     let expired = authority.expired("a.test");
     let answer = put(json!({"cert": expired.cert, "key": expired.key})).await;
     assert_eq!(answer.status, 200);
@@ -395,7 +416,7 @@ async fn certificates_are_checked_when_they_are_written() {
 }
 
 #[tokio::test]
-async fn sighup_reads_certificate_files_again() {
+async fn sighup_reloads_certificate_files() {
     let authority = Authority::new("ca");
     let issue = || {
         (
@@ -433,9 +454,55 @@ async fn sighup_reads_certificate_files_again() {
     })
     .await;
 
-    // A file that is wrong changes nothing.
+    // An invalid file has no effect.
     place.write("default.key", &default.key);
     edge.process.signal("HUP");
-    edge.process.wait_for_line("the old one stays");
+    edge.process
+        .wait_for_line("the old configuration stays active");
     assert_eq!(shown("default.test").await.unwrap(), new_default.der);
+}
+
+#[tokio::test]
+async fn another_host_does_not_bypass_client_certificates() {
+    let authority = Authority::new("ca");
+    let default = authority.issue(&["other.test"]);
+    let edge = Edge::start(Some(&default));
+    let own = authority.issue(&["partners.test"]);
+    let partners = |required: bool| {
+        let mut partners = domain("partners", "partners.test", &own);
+        partners["mtls"] = json!({"ca_cert": authority.pem(), "required": required});
+        partners
+    };
+    edge.apply(json!([partners(true)])).await;
+    let plain = async |host: &str| {
+        let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        ask(edge.process.addr(), request).await.status
+    };
+    assert_eq!(
+        (plain("partners.test").await, plain("other.test").await),
+        (421, 421)
+    );
+    // With a certificate, both names work, and each has its own server certificate.
+    let client = authority.client("ann");
+    for (name, shown) in [("partners.test", &own), ("other.test", &default)] {
+        let with = authority.config(Some(&client));
+        let mut open = Client::open(edge.tls, &with, name).await.unwrap();
+        assert_eq!(open.shown, shown.der);
+        assert_eq!(open.get(name).await.unwrap().0, 200);
+        let without = Client::open(edge.tls, &authority.config(None), name).await;
+        let answer = match without {
+            Ok(mut open) => open.get(name).await.map(|answer| answer.0).unwrap_or(0),
+            Err(_) => 0,
+        };
+        assert_ne!(answer, 200);
+    }
+    // If a domain of the namespace has no requirement, hosts without a domain have none either.
+    for others in [
+        json!([partners(true), {"name": "open", "patterns": ["open.test"]}]),
+        json!([partners(false)]),
+        json!([]),
+    ] {
+        edge.apply(others).await;
+        assert_eq!(plain("other.test").await, 200);
+    }
 }

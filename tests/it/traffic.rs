@@ -1,5 +1,5 @@
-//! What services say about traffic, through a gateway: balancing, breakers, health and limits as declared, their
-//! state across changes, and where it is shown.
+//! Tests of the traffic settings of services in a whole gateway: load balancing, circuit breakers, health checks and
+//! limits, their state across changes, and their statistics.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -8,7 +8,7 @@ use dgate_tests::gateway::TestGateway;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
-/// Fails every request.
+/// An upstream that fails every request.
 fn failing() -> TestUpstream {
     TestUpstream::with(async |_| {
         let answer = http::Response::builder().status(500);
@@ -48,7 +48,7 @@ async fn statuses(gateway: &TestGateway, count: usize) -> Vec<u16> {
 }
 
 #[tokio::test]
-async fn an_open_circuit_survives_changes_that_do_not_concern_it() {
+async fn open_circuits_survive_unrelated_changes() {
     let origin = failing();
     let declared = bundle(
         "default",
@@ -77,7 +77,7 @@ async fn an_open_circuit_survives_changes_that_do_not_concern_it() {
 }
 
 #[tokio::test]
-async fn ejected_endpoints_stay_ejected_across_changes() {
+async fn ejected_endpoints_stay_ejected_after_changes() {
     let (bad, well) = (failing(), TestUpstream::echo());
     let fields = json!({"health_check": {"passive": {"failures": 2, "eject_for": "60s"}}});
     let declared = bundle("default", &[bad.url(), well.url()], fields);
@@ -91,7 +91,7 @@ async fn ejected_endpoints_stay_ejected_across_changes() {
 }
 
 #[tokio::test]
-async fn an_error_handler_sees_an_open_circuit() {
+async fn error_handlers_see_open_circuits() {
     let origin = failing();
     let mut declared = bundle(
         "default",
@@ -111,7 +111,7 @@ async fn an_error_handler_sees_an_open_circuit() {
 }
 
 #[tokio::test]
-async fn another_service_takes_over_and_is_followed_through_its_changes() {
+async fn fallback_services_take_over_and_can_change() {
     let (origin, one, two) = (
         failing(),
         TestUpstream::named("one"),
@@ -139,7 +139,7 @@ async fn another_service_takes_over_and_is_followed_through_its_changes() {
 }
 
 #[tokio::test]
-async fn stats_and_metrics_show_what_endpoints_are_like() {
+async fn stats_and_metrics_show_the_state_of_endpoints() {
     let (bad, well) = (failing(), TestUpstream::echo());
     let fields = json!({
         "circuit_breaker": breaker(json!({})),
@@ -147,7 +147,7 @@ async fn stats_and_metrics_show_what_endpoints_are_like() {
         "max_inflight": {"limit": 7},
         "load_balancer": {"policy": "least_request"},
     });
-    // Labels of its own: the recorder is that of the process.
+    // Unique labels, because the recorder belongs to the process.
     let gateway = TestGateway::start(bundle("shown", &[bad.url(), well.url()], fields));
     statuses(&gateway, 12).await;
     let stats = gateway.admin("GET", "/api/v1/stats", None).await.json();
@@ -199,7 +199,7 @@ async fn stats_and_metrics_show_what_endpoints_are_like() {
         "{metrics}"
     );
 
-    // What has gone is shown no more, and alarms nobody.
+    // Deleted objects are no longer shown, and do not cause alerts.
     let mut other = bundle("shown", &[well.url()], json!({}));
     other["services"][0]["retry"] = json!(null);
     gateway.apply(other).await;
@@ -214,7 +214,7 @@ async fn stats_and_metrics_show_what_endpoints_are_like() {
 }
 
 #[tokio::test]
-async fn a_body_too_large_to_be_sent_again_is_counted() {
+async fn counts_bodies_too_large_for_a_retry() {
     let origin = TestUpstream::with(async |_| {
         let answer = http::Response::builder().status(503);
         answer.body(axum_core::body::Body::empty()).unwrap()
@@ -233,7 +233,7 @@ async fn a_body_too_large_to_be_sent_again_is_counted() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_at_its_place() {
+async fn rejects_invalid_settings_with_pointers() {
     let gateway = TestGateway::start(bundle(
         "default",
         &["http://127.0.0.1:9".to_owned()],
@@ -317,7 +317,7 @@ async fn what_cannot_be_is_refused_at_its_place() {
 }
 
 #[tokio::test]
-async fn a_service_without_urls_has_no_endpoint() {
+async fn services_without_urls_have_no_endpoint() {
     let gateway = TestGateway::start(bundle("default", &[], json!({})));
     let answer = get(gateway.addr(), "/").await;
     assert_eq!(

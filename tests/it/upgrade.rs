@@ -1,4 +1,4 @@
-//! Connection upgrades: the handshake passes the hooks, then bytes go both ways as they are.
+//! Tests of connection upgrades: the handshake passes the hooks, and then bytes are copied in both directions.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -24,7 +24,7 @@ const SWITCH: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct Nothing {}
 
-/// Marks what it sees, in both directions.
+/// Marks requests and responses.
 struct Mark;
 
 #[plugin]
@@ -57,7 +57,7 @@ fn gateway(upstream: &RawUpstream) -> TestGateway {
     )
 }
 
-/// Switches, with bytes right behind its head, and echoes until its peer ends.
+/// Switches protocols, with data directly after its head, and echoes until the peer ends.
 fn switching() -> RawUpstream {
     RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
@@ -70,7 +70,7 @@ fn switching() -> RawUpstream {
 }
 
 #[tokio::test]
-async fn bytes_pass_both_ways_after_a_handshake_that_the_hooks_saw() {
+async fn copies_bytes_both_ways_after_a_handshake_through_hooks() {
     let upstream = switching();
     let gateway = gateway(&upstream);
     let mut conn = Conn::open(gateway.addr()).await;
@@ -105,7 +105,7 @@ async fn bytes_pass_both_ways_after_a_handshake_that_the_hooks_saw() {
     ] {
         assert!(sent.contains(part), "{part:?} in {sent}");
     }
-    // The client ends: so does the upstream's connection.
+    // When the client ends, the upstream connection ends too.
     conn.finish().await;
     poll_until(DEADLINE, "the end of the tunnel", async || {
         !upstream.failures().is_empty()
@@ -115,7 +115,7 @@ async fn bytes_pass_both_ways_after_a_handshake_that_the_hooks_saw() {
 }
 
 #[tokio::test]
-async fn bytes_sent_right_behind_the_handshake_are_not_lost() {
+async fn keeps_bytes_sent_directly_after_the_handshake() {
     let upstream = switching();
     let gateway = gateway(&upstream);
     let mut conn = Conn::open(gateway.addr()).await;
@@ -125,7 +125,7 @@ async fn bytes_sent_right_behind_the_handshake_are_not_lost() {
 }
 
 #[tokio::test]
-async fn an_upgrade_that_the_upstream_refuses_is_a_normal_answer() {
+async fn rejected_upgrades_are_normal_responses() {
     let upstream = RawUpstream::start(|mut conn| async move {
         loop {
             conn.read_head().await?;
@@ -147,7 +147,7 @@ async fn an_upgrade_that_the_upstream_refuses_is_a_normal_answer() {
 }
 
 #[tokio::test]
-async fn a_tunnel_outlives_changes_of_the_configuration() {
+async fn tunnels_survive_configuration_changes() {
     let upstream = switching();
     let gateway = gateway(&upstream);
     let mut conn = Conn::open(gateway.addr()).await;
@@ -167,7 +167,7 @@ async fn a_tunnel_outlives_changes_of_the_configuration() {
 }
 
 #[tokio::test]
-async fn a_drain_ends_a_websocket_with_1001_between_two_frames() {
+async fn shutdown_closes_websockets_with_1001_between_frames() {
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write([SWITCH.as_bytes(), &[0x81, 2, b'h', b'i']].concat())
@@ -188,11 +188,11 @@ async fn a_drain_ends_a_websocket_with_1001_between_two_frames() {
 }
 
 #[tokio::test]
-async fn an_upgrade_to_http_is_not_forwarded_while_one_to_websocket_is() {
+async fn forwards_upgrades_to_websocket_but_not_to_http() {
     let upstream = RawUpstream::start(|mut conn| async move {
         loop {
             let head = conn.read_head().await?.to_lowercase();
-            // Whoever asks is switched.
+            // Accepts every requested upgrade.
             if head.contains("\r\nupgrade:") {
                 conn.write(SWITCH).await?;
                 return conn.hold().await;
@@ -233,8 +233,8 @@ async fn an_upgrade_to_http_is_not_forwarded_while_one_to_websocket_is() {
     assert_eq!(conn.read_response().await.status, 101);
 }
 
-/// Whether the kernel asks after the peer of the connection to `remote`, or that from `local` to it, within a minute
-/// (proc_pid_net(5): `tr` 2 is the timer of keep-alive, `when` is in hundredths).
+/// Whether the kernel sends keep-alive probes within a minute on the connection to `remote`, or from `local` to it
+/// (proc_pid_net(5): timer `tr` 2 is keep-alive, and `when` is in hundredths of a second).
 #[cfg(target_os = "linux")]
 fn is_asked_after(local: Option<u16>, remote: u16) -> bool {
     let port = |field: &str| u16::from_str_radix(field.split_once(':')?.1, 16).ok();
@@ -251,7 +251,7 @@ fn is_asked_after(local: Option<u16>, remote: u16) -> bool {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_peers_of_a_tunnel_are_asked_whether_they_live() {
+async fn tunnels_use_tcp_keep_alive() {
     let upstream = switching();
     let gateway = gateway(&upstream);
     let mut conn = Conn::open(gateway.addr()).await;
@@ -269,7 +269,7 @@ async fn the_peers_of_a_tunnel_are_asked_whether_they_live() {
 }
 
 #[tokio::test]
-async fn a_tunnel_is_load_until_it_ends() {
+async fn tunnels_count_as_load() {
     let upstreams = [switching(), switching()];
     let mut bundle = proxy_to("");
     bundle["services"][0]["urls"] = json!([upstreams[0].url(), upstreams[1].url()]);
@@ -288,7 +288,7 @@ async fn a_tunnel_is_load_until_it_ends() {
     }
     let load = async || {
         let stats = gateway.admin("GET", "/api/v1/stats", None).await.json();
-        // Those of other tests in this process are there too.
+        // The statistics also contain endpoints of other tests in this process.
         let urls = upstreams.each_ref().map(RawUpstream::url);
         let endpoints = stats["endpoints"].as_array().unwrap().iter();
         endpoints
@@ -301,7 +301,8 @@ async fn a_tunnel_is_load_until_it_ends() {
     poll_until(DEADLINE, "the end", async || load().await == 0).await;
 }
 
-/// Over TLS, in HTTP/2 if the client offers it: it switches in HTTP/1.1, and answers `h2` in HTTP/2.
+/// A TLS server that prefers HTTP/2 if the client offers it. It switches protocols over HTTP/1.1, and responds with
+/// `h2` over HTTP/2.
 async fn secure() -> SocketAddr {
     let acceptor = acceptor(&authority(), &["h2", "http/1.1"]);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -331,7 +332,7 @@ async fn secure() -> SocketAddr {
 }
 
 #[tokio::test]
-async fn an_upgrade_goes_over_http1_to_an_upstream_that_offers_http2() {
+async fn upgrades_use_http1_even_if_the_upstream_offers_http2() {
     let mut bundle = proxy_to(format!("https://{}", secure().await));
     bundle["services"][0]["tls"] = json!({"skip_verify": true});
     let gateway = TestGateway::start(bundle);

@@ -1,20 +1,25 @@
-//! The client side of `dgate-core` through its public API, against real sockets: connections and
-//! their reuse, streaming, HTTP/2, upgrades and turns. No gateway is in between. The forwarding
-//! rules, broken upstreams, balancing, breakers, health, limits, retries and TLS have a file each.
+//! Tests of the upstream client of `dgate-core` through its public API, with real sockets and without a gateway:
+//! connections and their reuse, streaming, HTTP/2, upgrades and weights. The other subjects have their own files.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
 mod balancing;
 mod breaker;
 mod broken;
+mod early;
 mod forwarding;
 mod health;
 mod http2;
 mod inflight;
+mod interim;
+mod kept;
+mod login;
 mod long;
 mod names;
+mod reach;
 mod retries;
 pub(crate) mod tls;
+mod unusual;
 mod uploads;
 
 use std::time::Duration;
@@ -30,11 +35,11 @@ use http_body_util::{BodyExt, StreamBody};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
 
-/// Long enough for what is on its way on loopback, short enough to wait for what never comes.
+/// Long enough for data on loopback to arrive, and short enough to wait for something that must not happen.
 const SHORT: Duration = Duration::from_millis(60);
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// An upstream with one endpoint that tries once.
+/// An upstream with one endpoint and without retries.
 fn plain(url: impl Into<String>) -> Upstream {
     Upstream::builder().endpoint(url).build().unwrap()
 }
@@ -60,7 +65,7 @@ async fn text(response: Response) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// A body that a test feeds piece by piece; dropping the sender ends it.
+/// A body that a test sends in chunks. Dropping the sender ends it.
 fn fed() -> (mpsc::UnboundedSender<&'static str>, Body) {
     let (feed, mut pieces) = mpsc::unbounded_channel();
     let stream = futures_util::stream::poll_fn(move |cx| {
@@ -82,7 +87,7 @@ async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn one_connection_carries_request_after_request() {
+async fn reuses_a_connection() {
     let origin = TestUpstream::echo();
     let upstream = plain(origin.url());
     for n in 0..20 {
@@ -100,7 +105,7 @@ async fn one_connection_carries_request_after_request() {
 }
 
 #[tokio::test]
-async fn answers_without_a_body_leave_the_connection_usable() {
+async fn responses_without_a_body_keep_the_upstream_connection() {
     let origin = TestUpstream::with(|req| async move {
         let status = req.path()[1..].parse::<u16>().unwrap();
         let mut answer = Response::new(Body::from(if status == 200 { "four" } else { "" }));
@@ -127,7 +132,7 @@ async fn answers_without_a_body_leave_the_connection_usable() {
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_was_closed_is_replaced_without_an_error() {
+async fn replaces_closed_idle_connections() {
     let (closed, mut is_closed) = mpsc::unbounded_channel();
     let origin = RawUpstream::start(move |mut conn| {
         let closed = closed.clone();
@@ -144,14 +149,14 @@ async fn a_kept_connection_that_was_closed_is_replaced_without_an_error() {
         let answer = send(&upstream, request(method, "/", Body::empty())).await;
         assert_eq!(text(answer.unwrap()).await, "ok");
         within("the close", is_closed.recv()).await.unwrap();
-        // The runtime hears of it from the kernel as soon as it has nothing else to do.
+        // The runtime learns of the close as soon as it is idle.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(origin.connections(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upstream_that_closes_at_any_moment_leaves_no_request_hanging() {
+async fn no_request_hangs_if_the_upstream_closes() {
     let origin = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write(OK).await
@@ -174,7 +179,7 @@ async fn an_upstream_that_closes_at_any_moment_leaves_no_request_hanging() {
 }
 
 #[tokio::test]
-async fn a_connection_is_not_kept_when_the_upstream_says_close() {
+async fn closes_connections_on_request_of_the_upstream() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok",
     );
@@ -186,7 +191,7 @@ async fn a_connection_is_not_kept_when_the_upstream_says_close() {
 }
 
 #[tokio::test]
-async fn bytes_after_an_answer_do_not_become_the_next_answer() {
+async fn ignores_bytes_after_a_response() {
     let origin = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write(format!(
@@ -203,7 +208,7 @@ async fn bytes_after_an_answer_do_not_become_the_next_answer() {
 }
 
 #[tokio::test]
-async fn a_dropped_request_closes_its_connection() {
+async fn dropped_requests_close_their_connection() {
     let (tell, mut told) = mpsc::unbounded_channel();
     let origin = RawUpstream::start(move |mut conn| {
         let tell = tell.clone();
@@ -224,7 +229,7 @@ async fn a_dropped_request_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn a_dropped_answer_closes_its_connection() {
+async fn dropped_responses_close_their_connection() {
     let (tell, mut told) = mpsc::unbounded_channel();
     let origin = RawUpstream::start(move |mut conn| {
         let tell = tell.clone();
@@ -245,7 +250,7 @@ async fn a_dropped_answer_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn an_early_answer_ends_the_upload_and_the_connection() {
+async fn early_responses_end_the_upload_and_the_connection() {
     let origin = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write(OK).await?;
@@ -264,7 +269,7 @@ async fn an_early_answer_ends_the_upload_and_the_connection() {
 }
 
 #[tokio::test]
-async fn request_and_answer_stream_at_the_same_time() {
+async fn request_and_response_stream_concurrently() {
     let origin = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
@@ -292,7 +297,7 @@ async fn request_and_answer_stream_at_the_same_time() {
 }
 
 #[tokio::test]
-async fn answers_far_larger_than_any_buffer_come_through_and_the_connection_stays() {
+async fn streams_large_responses_and_keeps_the_connection() {
     let origin = TestUpstream::with(|req| async move {
         let size: usize = req.path()[1..].parse().unwrap();
         let piece = Bytes::from(vec![7u8; 100_000]);
@@ -319,7 +324,7 @@ async fn answers_far_larger_than_any_buffer_come_through_and_the_connection_stay
 }
 
 #[tokio::test]
-async fn trailers_of_an_answer_pass() {
+async fn forwards_trailers_of_responses() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 42\r\n\r\n",
     );
@@ -330,7 +335,7 @@ async fn trailers_of_an_answer_pass() {
 }
 
 #[tokio::test]
-async fn interim_answers_are_not_taken_for_the_answer() {
+async fn interim_responses_are_not_final() {
     let origin = RawUpstream::answering(format!(
         "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n{OK}"
     ));
@@ -340,7 +345,7 @@ async fn interim_answers_are_not_taken_for_the_answer() {
 }
 
 #[tokio::test]
-async fn a_101_that_nobody_asked_for_is_a_protocol_error() {
+async fn an_unrequested_101_is_a_protocol_error() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n",
     );
@@ -380,7 +385,7 @@ async fn concurrent_requests_share_one_http2_connection() {
 }
 
 #[tokio::test]
-async fn weights_give_turns_in_proportion() {
+async fn distributes_requests_by_weight() {
     let (heavy, light) = (TestUpstream::named("heavy"), TestUpstream::named("light"));
     let upstream = Upstream::builder()
         .weighted(heavy.url(), 3)
@@ -393,7 +398,7 @@ async fn weights_give_turns_in_proportion() {
 }
 
 #[tokio::test]
-async fn an_heir_goes_on_with_the_connections_of_the_older_one() {
+async fn a_rebuilt_upstream_keeps_its_connections() {
     let origin = TestUpstream::echo();
     let older = plain(origin.url());
     text(send(&older, get("/")).await.unwrap()).await;
@@ -405,13 +410,13 @@ async fn an_heir_goes_on_with_the_connections_of_the_older_one() {
 }
 
 #[tokio::test]
-async fn without_endpoints_there_is_none() {
+async fn fails_without_endpoints() {
     let error = send(&Upstream::builder().build().unwrap(), get("/")).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::NoEndpoint);
 }
 
 #[test]
-fn a_url_that_is_no_target_is_refused() {
+fn rejects_invalid_urls() {
     for url in [
         "ftp://x",
         "http://",

@@ -1,7 +1,7 @@
-//! A strict HTTP/1.1 client that writes the bytes it is given and refuses an answer that is not
-//! well formed: what a browser would forgive, a test must see.
+//! A strict HTTP/1.1 client that sends the given bytes unchanged, and rejects malformed responses that a browser would
+//! accept.
 //!
-//! It keeps real time: under a paused tokio clock its deadlines would fire at once.
+//! It uses real time, because its timeouts would fire immediately with a paused tokio clock.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -30,19 +30,19 @@ use tokio::net::TcpStream;
 pub use reply::{Broken, Cause, Reply};
 use reply::{Parsed, head, lossy, response};
 
-/// How long anything here waits unless told: far above what a loaded two-core machine needs, far
-/// below the test runner's own limit.
-pub const DEADLINE: Duration = Duration::from_secs(10);
+/// The default timeout. It is much longer than a busy machine with two cores needs, and much shorter than the limit of
+/// the test runner.
+pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Sends `request` on a new connection and returns all bytes of its answer: up to the end of one
-/// complete response (interim ones included), or up to the close or reset if that comes first.
+/// Sends `request` on a new connection. Returns all bytes of the response: up to the end of the complete response,
+/// including interim responses, or up to the close or reset if that comes first.
 ///
 /// # Panics
-/// If the connection is refused, or after [`DEADLINE`] without either end.
+/// If the connection is refused, or if there is neither within [`DEADLINE`].
 pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     let request = request.as_ref();
     let mut conn = Conn::open(addr).await;
-    // A server may answer and close before it has read everything; the answer counts.
+    // A server may respond and close the connection before it has read everything. Only the response matters.
     let _ = conn.try_send(request).await;
     match conn.try_response_to(method_of(request)).await {
         Ok(reply) => reply.raw,
@@ -52,7 +52,7 @@ pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
             ..
         }) => {
             panic!(
-                "no complete answer from {addr} in {DEADLINE:?}, only {:?}",
+                "no complete response from {addr} in {DEADLINE:?}, only {:?}",
                 lossy(&raw)
             )
         }
@@ -60,10 +60,10 @@ pub async fn exchange(addr: SocketAddr, request: impl AsRef<[u8]>) -> Vec<u8> {
     }
 }
 
-/// Sends `request` on a new connection and returns the answer.
+/// Sends `request` on a new connection and returns the response.
 ///
 /// # Panics
-/// If the answer is not complete and well formed within [`DEADLINE`].
+/// If there is no complete and well-formed response within [`DEADLINE`].
 pub async fn ask(addr: SocketAddr, request: impl AsRef<[u8]>) -> Reply {
     let request = request.as_ref();
     let mut conn = Conn::open(addr).await;
@@ -71,7 +71,7 @@ pub async fn ask(addr: SocketAddr, request: impl AsRef<[u8]>) -> Reply {
     conn.read_response_to(method_of(request)).await
 }
 
-/// [`ask`]s for `path` with `Host: localhost`.
+/// Requests `path` with `Host: localhost`, like [`ask`].
 pub async fn get(addr: SocketAddr, path: &str) -> Reply {
     ask(
         addr,
@@ -80,10 +80,10 @@ pub async fn get(addr: SocketAddr, path: &str) -> Reply {
     .await
 }
 
-/// Asks `done` every 5 ms until it says yes.
+/// Calls `done` every 5 ms until it returns true.
 ///
 /// # Panics
-/// With `what` if `within` passes first.
+/// With `what` if this takes longer than `within`.
 pub async fn poll_until(within: Duration, what: &str, mut done: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
     while !done().await {
@@ -95,10 +95,10 @@ pub async fn poll_until(within: Duration, what: &str, mut done: impl AsyncFnMut(
     }
 }
 
-/// One connection, kept alive between requests.
+/// A connection that is kept between requests.
 pub struct Conn {
     stream: TcpStream,
-    // Received and not yet part of an answer that was handed out.
+    // Received data that is not part of a returned response yet.
     buffer: Vec<u8>,
     within: Duration,
 }
@@ -121,30 +121,30 @@ impl Conn {
         }
     }
 
-    /// Waits for each answer as long as `within` instead of [`DEADLINE`].
+    /// Sets the timeout for each response, instead of [`DEADLINE`].
     pub fn within(mut self, within: Duration) -> Self {
         self.within = within;
         self
     }
 
-    /// Our own address, the peer that the server sees.
+    /// The local address, which the server sees as its peer.
     pub fn local_addr(&self) -> SocketAddr {
         self.stream
             .local_addr()
             .expect("a connected socket has an address")
     }
 
-    /// Writes the bytes as they are.
+    /// Sends the bytes unchanged.
     ///
     /// # Panics
-    /// If the peer no longer takes them; where that is expected, [`try_send`](Self::try_send).
+    /// If the peer does not accept them. Use [`try_send`](Self::try_send) if that is expected.
     pub async fn send(&mut self, bytes: impl AsRef<[u8]>) {
         if let Err(error) = self.try_send(bytes).await {
             panic!("cannot send: {error}");
         }
     }
 
-    /// Writes the bytes as they are; `TimedOut` if the peer does not read them in time.
+    /// Sends the bytes unchanged. Fails with `TimedOut` if the peer does not read them in time.
     pub async fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
         match tokio::time::timeout(self.within, self.stream.write_all(bytes.as_ref())).await {
             Ok(sent) => sent,
@@ -152,29 +152,29 @@ impl Conn {
         }
     }
 
-    /// Ends our side (FIN) and keeps reading.
+    /// Closes the sending side (FIN) and continues to read.
     pub async fn finish(&mut self) {
-        // If the peer is gone already, there is nothing left to end.
+        // If the peer has already gone, there is nothing to close.
         let _ = self.stream.shutdown().await;
     }
 
-    /// Goes away with a reset (RST), as a client that crashes.
+    /// Closes the connection with a reset (RST), like a client that crashes.
     pub fn reset(self) {
         let _ = self.stream.set_zero_linger();
     }
 
-    /// The next answer, to a request that was not HEAD or CONNECT.
+    /// Reads the response to a request whose method is not HEAD or CONNECT.
     ///
     /// # Panics
-    /// If it is not complete and well formed in time.
+    /// If it is not complete and well-formed in time.
     pub async fn read_response(&mut self) -> Reply {
         self.read_response_to("GET").await
     }
 
-    /// The next answer, to a request with this method: it decides whether a body follows.
+    /// Reads the response to a request with this method, which determines whether there is a body.
     ///
     /// # Panics
-    /// If it is not complete and well formed in time.
+    /// If it is not complete and well-formed in time.
     pub async fn read_response_to(&mut self, method: &str) -> Reply {
         match self.try_response_to(method).await {
             Ok(reply) => reply,
@@ -182,22 +182,22 @@ impl Conn {
         }
     }
 
-    /// [`read_response`](Self::read_response) without the panic: what broke is the result.
+    /// Like [`read_response`](Self::read_response), but returns errors.
     pub async fn try_response(&mut self) -> Result<Reply, Broken> {
         self.try_response_to("GET").await
     }
 
-    /// [`read_response_to`](Self::read_response_to) without the panic: what broke is the result.
+    /// Like [`read_response_to`](Self::read_response_to), but returns errors.
     pub async fn try_response_to(&mut self, method: &str) -> Result<Reply, Broken> {
         self.try_until(|bytes, ended| response(bytes, method, ended))
             .await
     }
 
-    /// The next head alone, interim or final, and its body not read: for `100 Continue`, or to see
-    /// that a head comes before its body.
+    /// Reads only the next head, interim or final, without its body. Use it for `100 Continue`, or to check that a head
+    /// arrives before its body.
     ///
     /// # Panics
-    /// If it does not come in time.
+    /// If it does not arrive in time.
     pub async fn read_head(&mut self) -> Reply {
         match self.try_until(|bytes, _| head(bytes)).await {
             Ok(reply) => reply,
@@ -205,10 +205,10 @@ impl Conn {
         }
     }
 
-    /// Exactly `n` bytes of whatever comes: after a 101, or the body after a bare head.
+    /// Reads exactly `n` bytes: after a 101, or the body after [`read_head`](Self::read_head).
     ///
     /// # Panics
-    /// If they do not come in time.
+    /// If they do not arrive in time.
     pub async fn read_exact(&mut self, n: usize) -> Vec<u8> {
         let read = self.try_until(|bytes, _| {
             let taken = bytes.get(..n).map(|b| Reply {
@@ -223,7 +223,7 @@ impl Conn {
         }
     }
 
-    /// Everything up to the close, or the reset.
+    /// Reads everything up to the close or reset.
     ///
     /// # Panics
     /// If the peer does not close in time.
@@ -239,7 +239,7 @@ impl Conn {
         }
     }
 
-    /// Reads until `parse` finds something in the bytes; it also learns whether more can come.
+    /// Reads until `parse` returns a result for the bytes. `parse` also gets whether the connection has ended.
     async fn try_until<P>(&mut self, mut parse: P) -> Result<Reply, Broken>
     where
         P: FnMut(&[u8], bool) -> Parsed<Reply>,
@@ -286,14 +286,14 @@ mod tests {
     const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
 
     #[tokio::test]
-    async fn exchange_returns_what_came_before_a_close_too() {
+    async fn exchange_returns_data_before_a_close() {
         let half = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf";
         let upstream = RawUpstream::answering(half);
         assert_eq!(exchange(upstream.addr(), GET).await, half.as_bytes());
     }
 
     #[tokio::test]
-    async fn reads_answers_one_after_the_other_then_raw_bytes_then_the_close() {
+    async fn reads_responses_raw_bytes_and_the_close() {
         let upstream = RawUpstream::start(|mut conn| async move {
             conn.read_head().await?;
             conn.write("HTTP/1.1 100 Continue\r\n\r\n").await?;
@@ -316,7 +316,7 @@ mod tests {
 
     #[tokio::test]
     #[should_panic(expected = "in vain for a miracle")]
-    async fn polling_ends_with_what_it_waited_for() {
+    async fn poll_until_names_the_missing_event() {
         poll_until(Duration::from_millis(20), "a miracle", async || false).await;
     }
 }

@@ -1,6 +1,6 @@
-//! [`TestGateway`]: the gateway under test in this process, on a real listener, with its Admin API.
+//! [`TestGateway`]: a gateway in this process with a real listener and its Admin API.
 //!
-//! It runs in a thread of its own, as the upstreams do, and ends on drop with all its connections.
+//! It runs in a separate thread, like the upstreams, and ends on drop with all its connections.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::client::{Reply, ask};
 
-/// A gateway on free loopback ports. Ends on drop.
+/// A gateway on free loopback ports. It ends on drop.
 pub struct TestGateway {
     gateway: DGate,
     proxy: SocketAddr,
@@ -46,10 +46,10 @@ pub fn proxy_to(url: impl Into<String>) -> Value {
     })
 }
 
-/// A configuration with this bundle as its resources, checked as `dgate serve` checks a file.
+/// A configuration with this bundle as its resources, validated in the same way as by `dgate serve`.
 ///
 /// # Panics
-/// With everything that is wrong with it.
+/// With all errors in the configuration.
 pub fn loaded(bundle: Value, mut config: Value) -> Loaded {
     config["version"] = 1.into();
     config["resources"] = bundle;
@@ -61,18 +61,17 @@ pub fn loaded(bundle: Value, mut config: Value) -> Loaded {
 }
 
 impl TestGateway {
-    /// A gateway with these resources.
+    /// Starts a gateway with these resources.
     pub fn start(bundle: Value) -> Self {
         Self::configured(bundle, json!({}))
     }
 
-    /// A gateway with these resources and the other fields of a configuration file; addresses in
-    /// it are not used.
+    /// Starts a gateway with these resources and the other fields of a configuration file. Addresses in it are ignored.
     pub fn configured(bundle: Value, config: Value) -> Self {
         Self::serving(DGate::builder().loaded(loaded(bundle, config)))
     }
 
-    /// A gateway that a program put together.
+    /// Starts the gateway of a builder.
     ///
     /// # Panics
     /// If it cannot be built.
@@ -113,17 +112,17 @@ impl TestGateway {
         }
     }
 
-    /// Where it listens for traffic.
+    /// The address for traffic.
     pub fn addr(&self) -> SocketAddr {
         self.proxy
     }
 
-    /// Where it listens for traffic, as `http://127.0.0.1:port`.
+    /// The address for traffic as `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.proxy)
     }
 
-    /// Where its Admin API listens.
+    /// The address of the Admin API.
     pub fn admin_addr(&self) -> SocketAddr {
         self.admin
     }
@@ -133,22 +132,22 @@ impl TestGateway {
         &self.gateway
     }
 
-    /// One call of the Admin API.
+    /// Sends a request to the Admin API.
     pub async fn admin(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
         call(self.admin, method, path, &[], body).await
     }
 
-    /// Applies a bundle, and gives the answer.
+    /// Applies a bundle and returns the response.
     ///
     /// # Panics
-    /// If it is refused.
+    /// If it is rejected.
     pub async fn apply(&self, bundle: Value) -> Value {
         let answer = self.admin("POST", "/api/v1/apply", Some(bundle)).await;
         assert_eq!(answer.status, 200, "{}", answer.text());
         answer.json()
     }
 
-    /// Begins a drain of at most `limit`; [`wait`](Self::wait) waits for its end.
+    /// Starts a shutdown that takes at most `limit`. [`wait`](Self::wait) waits for its end.
     pub fn drain(&mut self, limit: Duration) {
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(limit);
@@ -172,7 +171,7 @@ impl Drop for TestGateway {
     }
 }
 
-/// One call of an Admin API, with further header lines.
+/// Sends a request with additional headers to an Admin API.
 pub async fn call(
     admin: SocketAddr,
     method: &str,

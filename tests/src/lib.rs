@@ -1,9 +1,8 @@
-//! The harness of the integration tests: real listeners, real upstreams, real processes.
+//! The harness of the integration tests, with real listeners, upstreams and processes.
 //!
-//! [`upstream`] plays the origin behind the gateway, honest or broken on purpose; [`client`] speaks
-//! HTTP/1.1 byte by byte from the other side and refuses an answer that is not well formed.
-//! [`gateway`] is the gateway between them, in this process; [`process`] runs the real binary. The
-//! tests themselves are one binary, `it/main.rs`. Ports are always 0, waits are bounded polls.
+//! [`upstream`] provides servers behind the gateway, including intentionally broken ones. [`client`] sends HTTP/1.1
+//! byte by byte and rejects malformed responses. [`gateway`] runs a gateway in this process, and [`process`] runs the
+//! real binary. The tests are in one binary, `it/main.rs`. Ports are always 0, and waiting is a poll with a time limit.
 
 pub mod client;
 pub mod gateway;

@@ -1,8 +1,8 @@
-//! [`Process`]: the binary `dgate` itself, in a directory of its own, for what only a process has:
-//! signals, exit codes, memory, its log.
+//! [`Process`] runs the binary `dgate` in a separate directory, for tests that need a process: signals, exit codes,
+//! memory and the log.
 //!
-//! The binary is `$DGATE_BIN`, or `dgate` beside the test executable, which is built when it is
-//! absent or older than the sources. Tests run in parallel processes, so a file lock lets one build.
+//! The binary is `$DGATE_BIN`, or `dgate` beside the test executable. The latter is built if it does not exist or is
+//! older than the sources. Tests run in parallel processes, so a file lock ensures that only one of them builds.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -16,27 +16,28 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// How long a process may take to start, to reload or to end: a loaded machine is slow.
+/// How long a process may take to start, reload or end on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a command that ended left behind.
+/// The result of a finished command.
 #[derive(Debug)]
 pub struct Done {
-    /// Its exit code; `None` if a signal ended it.
+    /// Its exit code. `None` if a signal ended it.
     pub code: Option<i32>,
-    /// What it wrote to stdout.
+    /// Its stdout.
     pub stdout: String,
-    /// What it wrote to stderr.
+    /// Its stderr.
     pub stderr: String,
 }
 
-/// A directory for a process, with files in it.
+/// A directory for a process, with its files and environment.
 pub struct Place {
     dir: TempDir,
+    program: Option<PathBuf>,
     variables: Vec<(String, String)>,
 }
 
-/// A running `dgate serve`. Killed on drop.
+/// A running `dgate serve`. It is killed on drop.
 pub struct Process {
     child: Child,
     place: Place,
@@ -55,15 +56,16 @@ impl Place {
     /// An empty directory.
     ///
     /// # Panics
-    /// If there is no room for temporary files.
+    /// If there is no space for temporary files.
     pub fn new() -> Self {
         Self {
             dir: tempfile::tempdir().expect("a temporary directory"),
             variables: Vec::new(),
+            program: None,
         }
     }
 
-    /// Writes a file in it.
+    /// Adds a file.
     ///
     /// # Panics
     /// If that fails.
@@ -72,7 +74,7 @@ impl Place {
         self
     }
 
-    /// Writes a file in it, in a folder that is made if need be.
+    /// Writes a file, and creates its folder if necessary.
     ///
     /// # Panics
     /// If that fails.
@@ -83,18 +85,30 @@ impl Place {
         fs::write(path, text).expect("the temporary directory takes files");
     }
 
+    /// Runs another program instead of `dgate`.
+    pub fn program(mut self, path: &str) -> Self {
+        self.program = Some(path.into());
+        self
+    }
+
     /// Sets an environment variable.
     pub fn variable(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Where it is.
+    /// Sets the binary of another release. `None` is the current one.
+    pub fn release(mut self, program: Option<PathBuf>) -> Self {
+        self.program = program;
+        self
+    }
+
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Runs `dgate` with these arguments to its end, at most [`PATIENCE`].
+    /// Runs `dgate` with these arguments until it ends, for at most [`PATIENCE`].
     ///
     /// # Panics
     /// If it does not end.
@@ -118,11 +132,11 @@ impl Place {
         done
     }
 
-    /// Runs `dgate serve` with further arguments and waits until it listens. Its log must be JSON:
-    /// the ports that it chose are read from it.
+    /// Runs `dgate serve` with additional arguments and waits until it listens. The log must be JSON, because the
+    /// selected ports are read from it.
     ///
     /// # Panics
-    /// With what it wrote, if it does not come up.
+    /// With the output, if it does not start.
     pub fn serve(self, args: &[&str]) -> Process {
         let mut process = self.begin(args);
         process.proxy = process.address_in("proxy listens");
@@ -130,11 +144,11 @@ impl Place {
         process
     }
 
-    /// Runs `dgate serve`, whose configuration names these addresses, and waits until it takes
-    /// connections: for a log that says nothing of it.
+    /// Runs `dgate serve` with a configuration that uses these addresses, and waits until it accepts connections. For
+    /// logs that do not contain the addresses.
     ///
     /// # Panics
-    /// With what it wrote, if it does not come up.
+    /// With the output, if it does not start.
     pub fn serve_on(self, proxy: SocketAddr, admin: SocketAddr) -> Process {
         let mut process = self.begin(&[]);
         (process.proxy, process.admin) = (proxy, admin);
@@ -152,16 +166,16 @@ impl Place {
         process
     }
 
-    /// Runs `dgate serve` and waits for nothing: for one that does not come up, or not yet.
+    /// Runs `dgate serve` without waiting, for example if it is not expected to start.
     pub fn begin(self, args: &[&str]) -> Process {
         let all: Vec<&str> = ["serve"].iter().chain(args).copied().collect();
         self.start(&all)
     }
 
-    /// The same with `dgate dev` and its arguments, at ports that it chooses.
+    /// Like [`serve`](Self::serve), for `dgate dev` with its arguments and free ports.
     ///
     /// # Panics
-    /// With what it wrote, if it does not come up.
+    /// With the output, if it does not start.
     pub fn dev(self, args: &[&str]) -> Process {
         let ports = ["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
         let all = ["dev"].iter().chain(&ports).chain(args);
@@ -189,12 +203,15 @@ impl Place {
         }
     }
 
-    /// Starts `dgate` with these arguments, its stderr piped, and leaves the rest to the caller.
+    /// Starts `dgate` with these arguments and a pipe for stderr. The caller does the rest.
     ///
     /// # Panics
     /// If it does not start.
     pub fn spawn(&self, args: &[&str], stdout: Stdio) -> Child {
-        let mut command = Command::new(binary());
+        let mut command = match &self.program {
+            Some(program) => Command::new(program),
+            None => Command::new(binary()),
+        };
         command.args(args).current_dir(self.path()).env_clear();
         command.envs(self.variables.iter().map(|(n, v)| (n, v)));
         command
@@ -212,8 +229,8 @@ impl Default for Place {
 }
 
 impl Process {
-    /// `dgate serve` with this `dgate.yaml`, JSON being YAML: ports 0 and the log are filled in
-    /// where the configuration says nothing.
+    /// Runs `dgate serve` with this `dgate.yaml`. JSON is valid YAML. Adds free ports and the log format if the
+    /// configuration does not set them.
     pub fn start(mut config: Value) -> Self {
         complete(&mut config);
         Place::new()
@@ -221,12 +238,12 @@ impl Process {
             .serve(&[])
     }
 
-    /// Where it listens for traffic.
+    /// The address for traffic.
     pub fn addr(&self) -> SocketAddr {
         self.proxy
     }
 
-    /// Where its Admin API listens.
+    /// The address of the Admin API.
     pub fn admin_addr(&self) -> SocketAddr {
         self.admin
     }
@@ -236,17 +253,17 @@ impl Process {
         &self.place
     }
 
-    /// Writes `dgate.yaml` anew and sends SIGHUP.
+    /// Replaces `dgate.yaml` and sends SIGHUP.
     pub fn reload(&self, mut config: Value) {
         complete(&mut config);
         self.place.write("dgate.yaml", &config.to_string());
         self.signal("HUP");
     }
 
-    /// Sends a signal, by its name without SIG.
+    /// Sends a signal. The name has no SIG prefix.
     ///
     /// # Panics
-    /// If it is gone.
+    /// If the process has ended.
     pub fn signal(&self, name: &str) {
         let pid = self.child.id().to_string();
         let kill = Command::new("/bin/sh")
@@ -258,12 +275,12 @@ impl Process {
         );
     }
 
-    /// Whether it still runs.
+    /// Whether it is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits for its end and gives the exit code.
+    /// Waits for the end of the process and returns the exit code.
     ///
     /// # Panics
     /// If it does not end within `within`.
@@ -274,7 +291,7 @@ impl Process {
         }
     }
 
-    /// Ends it at once, as `kill -9` does, and gives its directory for the next one.
+    /// Ends the process immediately, like `kill -9`, and returns its directory for the next one.
     ///
     /// # Panics
     /// If it does not end.
@@ -284,12 +301,12 @@ impl Process {
         std::mem::take(&mut self.place)
     }
 
-    /// Its log so far.
+    /// The log so far.
     pub fn output(&self) -> String {
         self.log.locked().0.join("\n")
     }
 
-    /// Waits for a line of its log that holds `what`.
+    /// Waits for a line in the log that contains `what`.
     ///
     /// # Panics
     /// With the log, if there is none in time.
@@ -311,10 +328,10 @@ impl Process {
         }
     }
 
-    /// A line of `/proc/<pid>/status` in KiB: `VmRSS`, `VmHWM`.
+    /// A value in `/proc/<pid>/status` in KiB: `VmRSS`, `VmHWM`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If it does not exist.
     pub fn status_kib(&self, name: &str) -> u64 {
         let text = fs::read_to_string(format!("/proc/{}/status", self.child.id()));
         let text = text.expect("the process lives");
@@ -330,7 +347,7 @@ impl Process {
         let json: Option<Value> = serde_json::from_str(&line).ok();
         let address = match &json {
             Some(json) => json["address"].as_str(),
-            // Without a configuration the log is text.
+            // Without a configuration, the log is text.
             None => line.split("address=").nth(1),
         };
         let address = address.and_then(|a| a.trim().parse().ok());
@@ -362,7 +379,7 @@ impl Log {
     }
 }
 
-/// Ports 0 and a JSON log, where `config` says nothing.
+/// Adds free ports and a JSON log if `config` does not set them.
 fn complete(config: &mut Value) {
     config["version"] = 1.into();
     for (section, key, value) in [
@@ -397,7 +414,7 @@ fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
     }
 }
 
-/// The binary, built when it has to be.
+/// The path of the binary, which is built if necessary.
 fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
@@ -421,7 +438,7 @@ fn binary() -> &'static Path {
 }
 
 fn build(root: &Path, profile: &Path, stamp: &Path) {
-    // Before the build: a source that changes meanwhile is newer.
+    // Before the build, so that a source that changes during the build is newer.
     let begun = File::create(stamp.with_extension("new")).expect("a stamp");
     drop(begun);
     let name = profile.file_name().and_then(|n| n.to_str());
@@ -443,7 +460,7 @@ fn build(root: &Path, profile: &Path, stamp: &Path) {
     fs::rename(stamp.with_extension("new"), stamp).expect("the stamp takes its place");
 }
 
-/// Whether the binary was built after the last change of what it is made from.
+/// Whether the binary is newer than all its sources.
 fn is_current(binary: &Path, stamp: &Path, root: &Path) -> bool {
     let (Ok(_), Some(built)) = (binary.metadata(), changed(stamp)) else {
         return false;

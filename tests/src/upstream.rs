@@ -1,9 +1,8 @@
-//! Origins for the gateway under test: [`TestUpstream`] speaks HTTP properly and keeps what it was
-//! asked; [`RawUpstream`] owns the bytes, to stall, truncate and lie; [`ClosedPort`] refuses.
+//! Upstreams for tests: [`TestUpstream`] is a normal HTTP server that records its requests, [`RawUpstream`] controls
+//! every byte and can misbehave, and [`ClosedPort`] refuses connections.
 //!
-//! Each runs on a current-thread runtime in a thread of its own, not on the test's runtime: it then
-//! works in a plain `#[test]`, goes on serving while the test blocks, keeps real time when the test
-//! has paused its own, and takes every connection down with it when it is dropped.
+//! Each runs in a separate thread with its own runtime. It therefore works in a plain `#[test]`, continues while the
+//! test blocks, uses real time if the test has paused its clock, and closes all its connections on drop.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -39,20 +38,20 @@ use tokio::sync::oneshot;
 
 pub use raw::{RawConn, RawUpstream};
 
-/// An HTTP origin on a free loopback port: HTTP/1.1, and HTTP/2 by prior knowledge. Ends on drop.
+/// An HTTP server on a free loopback port, for HTTP/1.1 and HTTP/2 with prior knowledge. It ends on drop.
 pub struct TestUpstream {
     origin: Origin,
     log: Arc<Mutex<Log>>,
 }
 
 impl TestUpstream {
-    /// Answers every request with what it got, as JSON:
-    /// `{server, version, method, path, headers: [[name, value]…], body}`; `server` is `"echo"`.
+    /// Responds to every request with a description in JSON:
+    /// `{server, version, method, path, headers: [[name, value]…], body}`. `server` is `"echo"`.
     pub fn echo() -> Self {
         Self::named("echo")
     }
 
-    /// [`echo`](Self::echo) under another `server` name, to tell one endpoint from the next.
+    /// Like [`echo`](Self::echo) with another `server` name, to distinguish endpoints.
     pub fn named(server: &str) -> Self {
         let server = server.to_owned();
         Self::with(move |req| {
@@ -61,10 +60,10 @@ impl TestUpstream {
         })
     }
 
-    /// [`echo`](Self::echo) at this very address: an upstream that comes (back) up.
+    /// Like [`echo`](Self::echo) at this address, for an upstream that starts later.
     ///
     /// # Panics
-    /// If the address is taken.
+    /// If the address is in use.
     pub fn echo_at(addr: SocketAddr) -> Self {
         Self::start(
             addr,
@@ -72,9 +71,8 @@ impl TestUpstream {
         )
     }
 
-    /// Answers with what `answer` makes of each request, called when its body has been read whole.
-    /// Response bodies may stream (`Body::from_stream`, `Body::new`). Sleep with tokio in it, never
-    /// with the thread: all connections share it.
+    /// Responds with the result of `answer`, which is called after the whole request body was read. Response bodies may
+    /// stream (`Body::from_stream`, `Body::new`). It must not block the thread, because all connections share it.
     pub fn with<F, Fut, B>(answer: F) -> Self
     where
         F: Fn(RecordedRequest) -> Fut + Send + Sync + 'static,
@@ -97,71 +95,70 @@ impl TestUpstream {
         Self { origin, log }
     }
 
-    /// Where it listens.
+    /// Its address.
     pub fn addr(&self) -> SocketAddr {
         self.origin.addr
     }
 
-    /// Where it listens, as `http://127.0.0.1:port`.
+    /// Its address as `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.addr())
     }
 
-    /// Every request so far, in the order in which they were complete or broken off.
+    /// All requests so far, in the order in which they ended.
     pub fn requests(&self) -> Vec<RecordedRequest> {
         locked(&self.log).requests.clone()
     }
 
-    /// How many connections were accepted so far.
+    /// Number of accepted connections so far.
     pub fn connections(&self) -> usize {
         locked(&self.log).connections
     }
 }
 
-/// One request as the origin saw it.
+/// A request that an upstream got.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RecordedRequest {
     /// The method.
     pub method: Method,
-    /// The target: origin form over HTTP/1.1, with scheme and authority over HTTP/2.
+    /// The target: in origin form over HTTP/1.1, and with scheme and authority over HTTP/2.
     pub uri: Uri,
-    /// The protocol spoken to the origin.
+    /// The HTTP version.
     pub version: Version,
-    /// The fields in order of first name; names are lower case as hyper keeps them. What has to do
-    /// with the bytes themselves is [`RawUpstream`]'s.
+    /// The headers. hyper converts names to lower case. For tests of the original bytes, use [`RawUpstream`].
     pub headers: HeaderMap,
-    /// The body, or what had arrived of it when it broke off.
+    /// The body, or the received part of an incomplete one.
     pub body: Bytes,
     /// The trailers, if any.
     pub trailers: Option<HeaderMap>,
-    /// Whether the body came to its proper end.
+    /// Whether the body was complete.
     pub complete: bool,
-    /// The number of its connection, from 0: equal numbers mean a reused connection.
+    /// The number of its connection, starting at 0. Equal numbers mean a reused connection.
     pub connection: usize,
 }
 
 impl RecordedRequest {
-    /// Path and query.
+    /// The path with the query.
     pub fn path(&self) -> &str {
         self.uri.path_and_query().map_or("", |p| p.as_str())
     }
 
-    /// The first value of this name, if it is there and UTF-8.
+    /// The first value of a header, if it exists and is valid UTF-8.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
-/// A loopback port that is ours and that nobody listens on: connecting is refused while it lives.
+/// A reserved loopback port that refuses connections while this value exists.
 pub struct ClosedPort {
     addr: SocketAddr,
-    // Bound and never listening, so that no other test is handed the port meanwhile.
+    // Bound but not listening, so that no other test gets the port.
     socket: TcpSocket,
 }
 
 impl ClosedPort {
-    /// Takes a free port.
+    /// Reserves a free port.
     ///
     /// # Panics
     /// If there is none.
@@ -172,12 +169,12 @@ impl ClosedPort {
         Self { addr, socket }
     }
 
-    /// The address that refuses.
+    /// The address, which refuses connections.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// An echo upstream comes up at the address.
+    /// Starts an echo upstream at the address.
     pub fn open(self) -> TestUpstream {
         drop(self.socket);
         TestUpstream::echo_at(self.addr)
@@ -215,8 +212,8 @@ async fn serve(listener: TcpListener, answer: Answer, log: Arc<Mutex<Log>>) {
             let service = service_fn(|req: Request<Incoming>| {
                 let (answer, log) = (answer.clone(), log.clone());
                 async move {
-                    // A task, since hyper drops the service when the connection breaks, and what
-                    // broke off is to be recorded too.
+                    // In a task, because hyper drops the service when the connection fails, and incomplete requests
+                    // must be recorded too.
                     let reading = tokio::spawn(read(req, connection));
                     let recorded = reading.await.map_err(std::io::Error::other)?;
                     locked(&log).requests.push(recorded.clone());
@@ -226,7 +223,7 @@ async fn serve(listener: TcpListener, answer: Answer, log: Arc<Mutex<Log>>) {
                     Ok(answer(recorded).await)
                 }
             });
-            // A connection that breaks is what many tests are about.
+            // Many tests expect connection errors here.
             let _ = auto::Builder::new(TokioExecutor::new())
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
@@ -283,7 +280,7 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
         .expect("nothing panics while it holds the lock")
 }
 
-/// A listener with a thread and a runtime of its own; both end with it, and all their connections.
+/// A listener with its own thread and runtime. All of them end on drop, with their connections.
 struct Origin {
     addr: SocketAddr,
     stop: Option<oneshot::Sender<Infallible>>,
@@ -296,11 +293,11 @@ impl Origin {
         F: FnOnce(TcpListener) -> Fut + Send + 'static,
         Fut: Future<Output = ()>,
     {
-        // Bound here, so that the address is known, and connections queue, before the thread runs.
+        // Bound here, so that the address is known and connections can queue before the thread runs.
         let listener = std::net::TcpListener::bind(addr).expect("the address is free");
         let addr = listener.local_addr().expect("the address just bound");
-        // The standard library's backlog of 128 drops connections when thousands come at once, and a dropped one is
-        // tried again only after the gateway's limit of a second.
+        // With the standard library's backlog of 128, some of thousands of simultaneous connections would be dropped.
+        // They would be retried only after a second, which exceeds the gateway's connect timeout.
         socket2::SockRef::from(&listener)
             .listen(4096)
             .expect("a listening socket takes another backlog");
@@ -336,7 +333,7 @@ impl Drop for Origin {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // Waited for, so that a dropped upstream is down, not going down.
+            // Waits for the thread, so that the upstream is completely stopped after the drop.
             let _ = thread.join();
         }
     }
@@ -368,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn numbers_connections_so_that_reuse_shows() {
+    async fn numbers_connections() {
         let upstream = TestUpstream::echo();
         let mut conn = Conn::open(upstream.addr()).await;
         for _ in 0..2 {
@@ -382,7 +379,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_a_request_that_broke_off() {
+    async fn records_incomplete_requests() {
         let upstream = TestUpstream::echo();
         let mut conn = Conn::open(upstream.addr()).await;
         conn.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf")
@@ -419,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn works_without_a_runtime_and_is_down_once_dropped() {
+    fn works_without_a_runtime_and_stops_on_drop() {
         let upstream = TestUpstream::echo();
         let addr = upstream.addr();
         let mut stream = std::net::TcpStream::connect(addr).unwrap();

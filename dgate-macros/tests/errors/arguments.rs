@@ -1,4 +1,4 @@
-//! Arguments of the attribute.
+//! The attribute has an unknown argument.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Exchange, Flow, Plugin, Request, Setup, plugin};

@@ -1,4 +1,4 @@
-//! HOOKS written by hand as well.
+//! The block sets HOOKS itself.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Exchange, Flow, HookSet, Plugin, Request, Setup, plugin};

@@ -1,4 +1,4 @@
-//! Names of another spelling.
+//! The names of hooks are misspelt.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Error, Exchange, Flow, Plugin, Request, Response, Setup, plugin};

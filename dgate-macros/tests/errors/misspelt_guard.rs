@@ -1,4 +1,4 @@
-//! A misspelt guard is all that there is.
+//! The only method is a misspelt guard.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Exchange, Flow, Guard, Plugin, Request, Setup, plugin};

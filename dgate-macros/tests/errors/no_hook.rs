@@ -1,4 +1,4 @@
-//! Nothing that a plugin does.
+//! The plugin has no hook.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Plugin, Setup, plugin};

@@ -1,4 +1,4 @@
-//! The attribute over something else.
+//! The attribute is on another item.
 #![allow(unused_imports)]
 
 use dgate_core::plugin;

@@ -1,4 +1,4 @@
-//! Hooks of another shape.
+//! Hooks have invalid signatures.
 #![allow(unused_imports)]
 
 use dgate_core::{BoxError, Exchange, Flow, Guard, Plugin, Request, Response, Setup, plugin};

@@ -1,4 +1,4 @@
-//! Hooks as `async fn` and as functions that give a future; methods of other names are left to rustc.
+//! Hooks may be `async fn`s or functions that return a future. rustc checks methods with other names.
 use dgate_core::{BoxError, Exchange, Flow, Guard, HookSet, Plugin, Request, Response, Setup, plugin};
 
 struct Tag;

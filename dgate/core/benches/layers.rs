@@ -1,7 +1,7 @@
-//! What the parts of a stack cost a request: boxed layers by depth, each layer alone, and an upstream
-//! against a hyper echo on the same runtime (so the figure holds both ends and the loopback between).
+//! The cost per request of the parts of a stack: boxed layers by depth, each layer alone, and an upstream. The upstream
+//! is a hyper echo server on the same runtime, so its figure includes both ends and the loopback connection.
 //!
-//! `cargo bench -p dgate-core`; a name after `--` picks some.
+//! Run it with `cargo bench -p dgate-core`; a name after `--` selects benchmarks.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ fn runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// As a small client sends it.
+/// A request as a small client sends it.
 fn request() -> Request {
     http::Request::get("/bench?x=1")
         .header("host", "bench.test")

@@ -1,5 +1,7 @@
-//! What all authentication plugins have in common: floor 1. A plugin finds out what a request proves; an
-//! [`Access`] decides what follows from it, and tells the upstream.
+//! The shared parts of all authentication plugins. Floor 1.
+//!
+//! A plugin determines what a request proves ([`Proof`]). An [`Access`] accepts or rejects the request and passes the
+//! consumer on to the upstream.
 //!
 //! ```
 //! use dgate_core::authenticate::{Access, Proof};
@@ -27,32 +29,34 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// `x-consumer-username`: the name of the consumer, for the upstream.
+/// `x-consumer-username`: the name of the consumer.
 pub const X_CONSUMER_USERNAME: HeaderName = HeaderName::from_static("x-consumer-username");
-/// `x-consumer-groups`: its groups, parted by commas; absent when it has none.
+/// `x-consumer-groups`: the groups of the consumer, separated by commas. Absent if there are none.
 pub const X_CONSUMER_GROUPS: HeaderName = HeaderName::from_static("x-consumer-groups");
-/// `x-credential-identifier`: what tells its credentials apart; absent without one.
+/// `x-credential-identifier`: distinguishes the credentials of one consumer. Absent if the credential has no
+/// identifier.
 pub const X_CREDENTIAL_IDENTIFIER: HeaderName = HeaderName::from_static("x-credential-identifier");
 
-/// What a request proves.
+/// The result of checking the credentials of a request.
 #[derive(Clone, Debug)]
 pub enum Proof {
-    /// It shows no credentials of the kind that was looked for.
+    /// The request has no credentials of this kind.
     Missing,
-    /// It shows some that are not right: why, in words for the client.
+    /// The credentials are invalid. The text is the reason for the client.
     Wrong(&'static str),
-    /// It shows those of somebody.
+    /// The credentials belong to a consumer.
     Of {
-        /// Who it is.
+        /// The consumer.
         identity: Arc<Identity>,
-        /// What tells the credential from others and gives nothing of it away ([`Found::credential_id`]), if anything
-        /// does.
+        /// Identifies the credential without revealing any of it ([`Found::credential_id`]).
         credential: Option<HeaderValue>,
     },
 }
 
+/// Sets the time of the last use of the credential, so the caller must have verified it.
 impl From<Found<'_>> for Proof {
     fn from(found: Found<'_>) -> Self {
+        found.note_use();
         Self::Of {
             identity: found.identity(),
             credential: found.credential_id(),
@@ -60,11 +64,11 @@ impl From<Found<'_>> for Proof {
     }
 }
 
-/// Who is let in, and what those who are not are asked for.
+/// Decides which requests pass, and which challenge the others get.
 ///
-/// Several authentication plugins on one route all have to let a request in. One with
-/// [`anonymous`](Self::anonymous) lets in whoever shows nothing, so that any one of several is enough when all have
-/// it: a consumer that one of them recognised outranks an anonymous one, and the first one recognised stays.
+/// If a route has several authentication plugins, a request has to pass all of them. A plugin with
+/// [`anonymous`](Self::anonymous) also passes requests without credentials, so if all have it, one valid credential is
+/// enough. A consumer that a plugin recognised replaces an anonymous one, and the first recognised consumer stays.
 #[derive(Clone, Debug)]
 pub struct Access {
     missing: HeaderValue,
@@ -74,7 +78,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// Only with credentials; the challenge is what `WWW-Authenticate` of a refusal says (RFC 9110 §11.6.1).
+    /// Passes only requests with valid credentials. `challenge` is the `WWW-Authenticate` header of a 401 response (RFC
+    /// 9110 §11.6.1).
     pub fn new(challenge: HeaderValue) -> Self {
         Self {
             missing: challenge.clone(),
@@ -84,37 +89,37 @@ impl Access {
         }
     }
 
-    /// What `WWW-Authenticate` says instead when credentials are wrong, such as `error="invalid_token"` (RFC 6750 §3).
+    /// Sets a different challenge for invalid credentials, such as `error="invalid_token"` (RFC 6750 §3).
     pub fn challenge_when_wrong(mut self, challenge: HeaderValue) -> Self {
         self.wrong = challenge;
         self
     }
 
-    /// Lets requests that show nothing pass as the consumer of this name. Wrong credentials are refused all the same.
+    /// Requests without credentials pass as the consumer with this name. Invalid credentials are still rejected.
     pub fn anonymous(mut self, name: Option<String>) -> Self {
         self.anonymous = name;
         self
     }
 
-    /// Looks for consumers here and not in the exchange's route: for a stack of one's own.
+    /// Uses these consumers instead of those of the exchange's route. For stacks outside a gateway.
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.consumers = Some(consumers);
         self
     }
 
-    /// The consumers among whom the plugin finds one; `None` when there are none.
+    /// The consumers that the plugin searches, if there are any.
     pub fn consumers<'a>(&'a self, ctx: &'a Exchange) -> Option<&'a Consumers> {
         let of_route = || ctx.route()?.consumers.as_deref();
         self.consumers.as_deref().or_else(of_route)
     }
 
-    /// Lets a request in as what it proves: notes the consumer in the exchange, and tells the upstream in
-    /// [`X_CONSUMER_USERNAME`], [`X_CONSUMER_GROUPS`] and [`X_CREDENTIAL_IDENTIFIER`]. What the client sent under
-    /// such names goes.
+    /// Passes or rejects a request. If it passes, the exchange gets the consumer, and the headers
+    /// [`X_CONSUMER_USERNAME`], [`X_CONSUMER_GROUPS`] and [`X_CREDENTIAL_IDENTIFIER`] are set for the upstream. All
+    /// headers of these families that the client has sent are removed.
     ///
     /// # Errors
-    /// [`ErrorKind::Unauthorized`] with the challenge; [`ErrorKind::Internal`] when the anonymous consumer does not
-    /// exist, or something declared of a consumer cannot stand in a header.
+    /// [`ErrorKind::Unauthorized`] with the challenge. [`ErrorKind::Internal`] if the anonymous consumer does not
+    /// exist, or if the name or groups of the consumer are not valid in a header.
     pub fn admit(
         &self,
         ctx: &Exchange,
@@ -133,13 +138,14 @@ impl Access {
                 _,
             ) => (identity, credential, true),
         };
-        // Whoever was recognised first stays, and so does the first anonymous one until then.
+        // The first recognised consumer stays. An anonymous one stays until a consumer is recognised.
         if ctx.proven().is_some() || (!proven && ctx.identity().is_some()) {
             return Ok(());
         }
         let Some((name, groups)) = told(&identity) else {
             let name = &identity.name;
-            let cause = format!("name and groups of consumer `{name}` cannot stand in a header");
+            let cause =
+                format!("the name or the groups of consumer `{name}` are not valid in a header");
             return Err(Error::new(ErrorKind::Internal).with_cause(cause));
         };
         drop_all(headers, claims_identity);
@@ -166,7 +172,7 @@ impl Access {
     }
 }
 
-/// Name and groups of a consumer, for headers.
+/// The name and the groups of a consumer as header values. `None` if they are not valid in a header.
 fn told(identity: &Identity) -> Option<&(HeaderValue, Option<HeaderValue>)> {
     let value = |text: String| HeaderValue::from_maybe_shared(bytes::Bytes::from_owner(text)).ok();
     let told = identity.told.0.get_or_init(|| {
@@ -179,8 +185,7 @@ fn told(identity: &Identity) -> Option<&(HeaderValue, Option<HeaderValue>)> {
     told.as_ref()
 }
 
-/// What the client has sent under the name of a header that carries credentials, also when a plugin further out has
-/// taken it out of the request.
+/// The values of a credentials header as the client has sent them, even if an outer plugin has removed the header.
 pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec<[HeaderValue; 1]> {
     let hidden = ctx.hidden();
     let of_name = hidden.headers.iter().filter(|(hidden, _)| hidden == name);
@@ -191,11 +196,11 @@ pub fn shown(ctx: &Exchange, headers: &HeaderMap, name: &HeaderName) -> SmallVec
     }
 }
 
-/// Takes a header with credentials out of a request. Authentication plugins further in still find it by [`shown`]:
-/// each of them decides on what the client has sent.
+/// Removes a header with credentials from a request. Inner authentication plugins still find its values with [`shown`],
+/// because each of them checks what the client has sent.
 pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     let mut hidden = ctx.hidden();
-    // What has the name now was put there for the upstream.
+    // The client's values are hidden already, so the present ones were set for the upstream.
     if hidden.headers.iter().any(|(hidden, _)| hidden == name) {
         return;
     }
@@ -207,29 +212,29 @@ pub fn hide(ctx: &Exchange, headers: &mut HeaderMap, name: &HeaderName) {
     }
 }
 
-/// The target of a request as the client has sent it, unless none of its credentials were taken out.
+/// The request target as the client has sent it, if credentials were removed from it.
 pub fn shown_target(ctx: &Exchange) -> Option<Uri> {
     ctx.hidden().target.clone()
 }
 
-/// Gives a request a target without the credentials that the client has sent in it; [`shown_target`] remembers them.
+/// Replaces a request target with one without credentials. [`shown_target`] returns the original.
 pub fn hide_in_target(ctx: &Exchange, target: &mut Uri, without: Uri) {
     let with = std::mem::replace(target, without);
     ctx.hidden().target.get_or_insert(with);
 }
 
-/// The answer to a request that was not let in: 401 with a challenge.
+/// The error for a request that does not pass: 401 with a challenge.
 pub fn refusal(challenge: &HeaderValue) -> Error {
     Error::new(ErrorKind::Unauthorized).with_header(header::WWW_AUTHENTICATE, challenge.clone())
 }
 
-/// Whether a header says who somebody is: `X-Consumer-*` or `X-Credential-*`, in [any spelling](is_of_family).
+/// Whether a header identifies a consumer: `X-Consumer-*` or `X-Credential-*`, in [any spelling](is_of_family).
 pub fn claims_identity(name: &HeaderName) -> bool {
     is_of_family(name, &["consumer", "credential"])
 }
 
-/// Whether the name of a header is `X-WORD-…` with one of these words, in any spelling that an upstream might take for
-/// it: CGI and its heirs turn what is no letter or digit into `_`.
+/// Whether the name of a header is `X-WORD-…` for one of these words. Other spellings count too, because CGI and
+/// similar interfaces replace every character other than letters and digits with `_`.
 pub fn is_of_family(name: &HeaderName, words: &[&str]) -> bool {
     let parted = |text: &[u8]| matches!(text, [mark, ..] if !mark.is_ascii_alphanumeric());
     let [b'x', rest @ ..] = name.as_str().as_bytes() else {
@@ -239,7 +244,7 @@ pub fn is_of_family(name: &HeaderName, words: &[&str]) -> bool {
     parted(rest) && words.iter().any(begins)
 }
 
-/// Takes out all headers of such names.
+/// Removes all headers whose names match.
 pub fn drop_all(headers: &mut HeaderMap, such: impl Fn(&HeaderName) -> bool) {
     let names: Vec<_> = headers.keys().filter(|name| such(name)).cloned().collect();
     for name in names {
@@ -272,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_recognised_is_told_to_the_upstream_and_nobody_else() {
+    fn sets_consumer_headers_and_removes_forged_ones() {
         let (access, (ctx, mut headers)) = (access(), new());
         for forged in ["x-consumer-username", "x-consumer-id", "x_credential_x"] {
             headers.append(forged, HeaderValue::from_static("root"));
@@ -290,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_challenged() {
+    fn challenges_missing_and_invalid_credentials() {
         let wrong = HeaderValue::from_static("Key error=\"x\"");
         let access = access().challenge_when_wrong(wrong);
         for (key, challenge) in [(None, "Key"), (Some("k-eve"), "Key error=\"x\"")] {
@@ -308,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn without_credentials_a_request_may_pass_as_somebody_but_not_with_wrong_ones() {
+    fn anonymous_passes_without_credentials_but_not_with_invalid_ones() {
         let access = access().anonymous(Some("guest".into()));
         let (ctx, mut headers) = new();
         access
@@ -317,12 +322,12 @@ mod tests {
         access.admit(&ctx, &mut headers, Proof::Missing).unwrap();
         assert_eq!(headers[X_CONSUMER_USERNAME], "guest");
         assert!(!headers.contains_key(X_CREDENTIAL_IDENTIFIER));
-        // A later one that recognises somebody outranks it.
+        // A consumer that a later plugin recognises replaces the anonymous one.
         let found = proof(&access, "k-ann");
         access.admit(&ctx, &mut headers, found).unwrap();
         assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
         assert_eq!(ctx.identity().unwrap().name, "ann");
-        // Whoever was recognised first stays.
+        // The first recognised consumer stays.
         for later in [Proof::Missing, proof(&access, "k-bob")] {
             access.admit(&ctx, &mut headers, later).unwrap();
             assert_eq!(headers[X_CONSUMER_USERNAME], "ann");
@@ -337,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_anonymous_consumer_is_no_proof_for_a_plugin_that_wants_one() {
+    fn anonymous_consumer_does_not_satisfy_a_strict_plugin() {
         let (strict, (ctx, mut headers)) = (access(), new());
         let lax = strict.clone().anonymous(Some("guest".into()));
         lax.admit(&ctx, &mut headers, Proof::Missing).unwrap();
@@ -348,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_names_in_all_spellings() {
+    fn recognises_identity_headers_in_all_spellings() {
         for (name, claims) in [
             ("x-consumer-username", true),
             ("x_consumer_groups", true),

@@ -1,10 +1,10 @@
-//! Sends of one turn of the scheduler go out together: floor 0, under both sides of the gateway.
+//! Batches small sends, so that they leave together at the end of a scheduler turn. Floor 0, used on both sides of the
+//! gateway.
 //!
-//! A send to a process on the same machine wakes it when it sleeps, and waking a sleeping core costs more than the
-//! rest of the send. Sends that trickle out, one after each request handled, find the peer asleep again each time;
-//! sent together, the first one wakes it for all. A [`BatchedStream`] therefore keeps what is small until every
-//! task that was ready has run, or 32 have gathered, as Seastar does with its batched flushes. A
-//! worker that has nothing else to do sends at once.
+//! A send to a sleeping process on the same machine wakes it, and waking a sleeping core costs more than the rest of
+//! the send. If sends are spread out, one per handled request, each one finds the peer asleep again. If they are sent
+//! together, only the first one wakes it. A [`BatchedStream`] therefore keeps small writes until every ready task has
+//! run, or until 32 connections wait, as Seastar does with its batched flushes. An idle worker sends at once.
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use stream::Out;
 
-/// Connections that wait to send: the first of them waits for the work of all.
+/// Number of waiting connections that triggers a send. It bounds how long the first one waits.
 const MOST_SENDS: usize = 32;
 
 thread_local! {
@@ -44,17 +44,17 @@ thread_local! {
     static STRICT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What waits on one thread.
+/// The waiting sends of one thread.
 struct Batch {
     sends: Vec<Arc<Out>>,
-    /// Buffers of sends before, so that a connection at rest has none.
+    /// Buffers of earlier sends, kept here so that idle connections need none.
     spare: Vec<Vec<u8>>,
-    /// Of the task that sends once all others have run.
+    /// Wakes the task that sends after all other ready tasks have run.
     task: Option<Waker>,
 }
 
-/// From now on this thread batches, until the runtime that it is called in has ended. The runtime has to run its
-/// tasks on this thread only.
+/// Turns on batching for this thread until the current runtime ends. The runtime must run its tasks on this thread
+/// only.
 pub fn start() {
     let started = Started;
     BATCH.set(Some(Batch {
@@ -62,7 +62,7 @@ pub fn start() {
         spare: Vec::with_capacity(MOST_SENDS),
         task: None,
     }));
-    // Woken by the first that waits, it runs after all that were ready then.
+    // The first waiting connection wakes this task, so it runs after all tasks that were ready at that time.
     let turn = poll_fn(move |cx| {
         let _ = &started;
         flush();
@@ -76,7 +76,7 @@ pub fn start() {
     tokio::spawn(turn);
 }
 
-/// Sends what waits on this thread: for those who are about to hold it for long.
+/// Sends everything that waits on this thread. Call it before code that blocks the thread for long.
 pub fn flush() {
     let waiting = BATCH.with_borrow_mut(|batch| {
         let sends = &mut batch.as_mut()?.sends;
@@ -97,7 +97,7 @@ pub fn flush() {
     });
 }
 
-/// Flushes streams to the kernel, within: what was written before has left when the flush is ready.
+/// Runs a `flush` that reaches the kernel: when it is ready, all earlier writes have been sent.
 pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
     STRICT.set(true);
     let result = flush();
@@ -105,7 +105,7 @@ pub fn strictly<T>(flush: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Ends batching with the task that it depends on.
+/// Turns off batching when the task that sends is dropped.
 struct Started;
 
 impl Drop for Started {
@@ -115,7 +115,7 @@ impl Drop for Started {
     }
 }
 
-/// Puts a connection into the batch; says whether the batch is full. `None` when this thread does not batch.
+/// Adds a connection to the batch and returns whether the batch is full. `None` if this thread does not batch.
 fn enqueue(out: &Arc<Out>) -> Option<bool> {
     BATCH.with_borrow_mut(|batch| {
         let batch = batch.as_mut().filter(|b| b.task.is_some())?;
@@ -127,7 +127,7 @@ fn enqueue(out: &Arc<Out>) -> Option<bool> {
     })
 }
 
-/// A buffer that was used before.
+/// A used buffer, if one is left.
 fn spare() -> Option<Vec<u8>> {
     BATCH.with_borrow_mut(|batch| batch.as_mut()?.spare.pop())
 }

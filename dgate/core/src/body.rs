@@ -1,24 +1,27 @@
-//! The words of a request: floor 0, used by everything above.
+//! The basic HTTP types. Floor 0.
 //!
 //! `Body` is axum's, so a DGate pipeline and an axum handler exchange requests without conversion.
 
+use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep};
 
-/// A streaming body; the type that axum and tower-http services take.
+/// A streaming body. axum and tower-http use the same type.
 pub type Body = axum_core::body::Body;
 /// An HTTP request with a streaming body.
 pub type Request = http::Request<Body>;
 /// An HTTP response with a streaming body.
 pub type Response = http::Response<Body>;
-/// Any error, as it travels inside a pipeline.
+/// Any error inside a pipeline.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
-/// A boxed future, as object-safe seams return it.
+/// A boxed future, as object-safe traits return it.
 pub type BoxFuture<T> = futures_util::future::BoxFuture<'static, T>;
 
-/// Turns any request body into [`Body`]; one that is already over costs no allocation.
+/// Turns any request body into a [`Body`]. A body that has already ended needs no allocation.
 pub fn boxed<B>(body: B) -> Body
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
@@ -30,8 +33,8 @@ where
     Body::new(body)
 }
 
-/// Keeps `guard` until the body of a response has ended, failed or been given up, as a limit needs that counts what is
-/// being sent.
+/// Keeps `guard` until the body of a response has ended, has failed or is dropped. Limits use it to count responses
+/// that are still being sent.
 ///
 /// ```
 /// use dgate_core::{Body, Response, body::hold};
@@ -69,6 +72,70 @@ impl<G: Send + Unpin + 'static> http_body::Body for Held<G> {
             self.guard = None;
         }
         Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A request body that fails with [`ErrorKind::RequestTimeout`] if its next frame does not arrive within `limit`. For
+/// code that buffers a whole body, because a client may stop in the middle of an upload. Bodies that stream to an
+/// upstream have the time limits of the upstream.
+///
+/// ```
+/// use dgate_core::{Body, body::patient};
+/// use std::time::Duration;
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
+/// let stalled = Body::from_stream(futures_util::stream::pending::<Result<bytes::Bytes, std::io::Error>>());
+/// let read = http_body_util::BodyExt::collect(patient(stalled, Some(Duration::from_secs(2)))).await;
+/// let error = dgate_core::Error::classify(read.unwrap_err().into());
+/// assert_eq!(error.status(), 408);
+/// # }
+/// ```
+pub fn patient(body: Body, limit: Option<Duration>) -> Body {
+    match limit {
+        Some(limit) if !body.is_end_stream() => Body::new(Patient {
+            body,
+            limit,
+            sleep: None,
+        }),
+        _ => body,
+    }
+}
+
+struct Patient {
+    body: Body,
+    limit: Duration,
+    /// Set while the body waits for a frame.
+    sleep: Option<Pin<Box<Sleep>>>,
+}
+
+impl http_body::Body for Patient {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = &mut *self;
+        if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) {
+            if let Some(sleep) = &mut this.sleep {
+                sleep.as_mut().reset(Instant::now() + this.limit);
+            }
+            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        }
+        let limit = this.limit;
+        let sleep = this.sleep.get_or_insert_with(|| Box::pin(sleep(limit)));
+        ready!(sleep.as_mut().poll(cx));
+        let cause = format!("no data of the request body for {limit:?}");
+        let error = Error::new(ErrorKind::RequestTimeout).with_cause(cause);
+        Poll::Ready(Some(Err(error.into())))
     }
 
     fn is_end_stream(&self) -> bool {

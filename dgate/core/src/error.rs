@@ -1,8 +1,7 @@
-//! What can go wrong with an exchange, classified once: floor 0.
+//! Classified errors of exchanges. Floor 0.
 //!
-//! Inside a pipeline errors are boxed; [`Error::classify`] gives any of them a kind, an origin and a
-//! word on whether trying again makes sense. `reply` turns the result into an answer. Causes go to
-//! logs and never to clients.
+//! Errors are boxed inside a pipeline. [`Error::classify`] gives each of them a kind, an origin, and whether a retry
+//! makes sense. `reply` turns the result into a response. Causes go to the log and never to clients.
 //!
 //! ```
 //! use dgate_core::{Error, ErrorKind};
@@ -16,7 +15,7 @@ use crate::body::BoxError;
 use http::{HeaderName, HeaderValue, StatusCode};
 use std::fmt;
 
-/// Who is to blame; the log field `error.source`.
+/// The party that caused an error; the log field `error.source`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Origin {
     /// The request itself.
@@ -25,12 +24,12 @@ pub enum Origin {
     Gateway,
     /// A module or a native plugin.
     Module,
-    /// The service behind the gateway, or the way to it.
+    /// The upstream, or the network in between.
     Upstream,
 }
 
 impl Origin {
-    /// The lowercase word used in logs and metrics.
+    /// The lower-case word for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -43,7 +42,7 @@ impl Origin {
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $status:literal $code:literal $origin:ident $title:literal;)*) => {
-        /// What happened. Each kind has a status, a stable `code` and a title that clients may read.
+        /// What failed. Each kind has a status, a stable `code` and a title for clients.
         #[non_exhaustive]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum ErrorKind { $($(#[$doc])* $name,)* }
@@ -52,20 +51,20 @@ macro_rules! kinds {
             /// Every kind, for documentation and tests.
             pub const ALL: &'static [ErrorKind] = &[$(ErrorKind::$name,)*];
 
-            /// The stable machine-readable word: `code` of the problem document, `error.kind` of logs.
+            /// The stable machine-readable word: `code` in problem documents, `error.kind` in logs.
             pub fn code(self) -> &'static str {
                 match self { $(Self::$name => $code,)* }
             }
-            /// The status a client gets when nothing handles the error.
+            /// The status of the default response.
             pub fn status(self) -> StatusCode {
                 let code: u16 = match self { $(Self::$name => $status,)* };
                 StatusCode::from_u16(code).expect("the table above holds valid statuses")
             }
-            /// One sentence for clients, without any detail of the inside.
+            /// One sentence for clients, without internal details.
             pub fn title(self) -> &'static str {
                 match self { $(Self::$name => $title,)* }
             }
-            /// Who is to blame by default.
+            /// The default origin.
             pub fn origin(self) -> Origin {
                 match self { $(Self::$name => Origin::$origin,)* }
             }
@@ -76,55 +75,56 @@ macro_rules! kinds {
 kinds! {
     /// Malformed or ambiguous HTTP (RFC 9112).
     BadRequest = 400 "bad_request" Client "The request is malformed";
-    /// The request shows no credentials, or wrong ones; `WWW-Authenticate` says which it takes (RFC 9110 §15.5.2).
+    /// The request has no credentials, or invalid ones. `WWW-Authenticate` names the accepted scheme (RFC 9110
+    /// §15.5.2).
     Unauthorized = 401 "unauthorized" Client "The request is not authenticated";
-    /// The client may not have this.
+    /// The client is not allowed to make this request.
     Forbidden = 403 "forbidden" Client "The request is not allowed";
-    /// No domain, namespace or route takes the request.
-    NoRoute = 404 "no_route" Client "No route takes this request";
-    /// A route has the path, none takes the method; `Allow` says which do.
+    /// No domain, namespace or route matches the request.
+    NoRoute = 404 "no_route" Client "No route matches this request";
+    /// A route matches the path, but not the method. `Allow` lists the supported methods.
     MethodNotAllowed = 405 "method_not_allowed" Client "The method is not allowed on this path";
     /// The request did not arrive in time.
     RequestTimeout = 408 "request_timeout" Client "The request did not arrive in time";
-    /// The request does not declare the length of its body, where it has to (RFC 9110 §15.5.12).
+    /// The request does not declare the length of its body, which is required here (RFC 9110 §15.5.12).
     LengthRequired = 411 "length_required" Client "The length of the request body must be declared";
-    /// The body is above `max_body`.
+    /// The body is larger than `max_body`.
     BodyTooLarge = 413 "body_too_large" Client "The request body is too large";
-    /// The request target is above `max_uri`.
+    /// The request target is longer than `max_uri`.
     UriTooLong = 414 "uri_too_long" Client "The request target is too long";
-    /// The connection was not made for this host, whose domain asks for client certificates (RFC 9110 §15.5.20).
-    Misdirected = 421 "misdirected" Client "The request came over a connection that is not for its host";
-    /// A limit on requests was reached.
+    /// The host requires client certificates, and the connection was made for another host (RFC 9110 §15.5.20).
+    Misdirected = 421 "misdirected" Client "The connection does not serve the host of the request";
+    /// The request exceeds a rate limit.
     RateLimited = 429 "rate_limited" Client "Too many requests";
-    /// Headers are above `max_header_bytes` or `max_headers`.
+    /// The headers exceed `max_header_bytes` or `max_headers`.
     HeadersTooLarge = 431 "headers_too_large" Client "The request headers are too large";
-    /// The client went away before its answer was ready; never seen by one.
+    /// The client disconnected before the response was ready. It appears in logs only.
     ClientClosed = 499 "client_closed" Client "The client closed the connection";
-    /// A defect of this gateway or an error that nothing classified.
+    /// A bug in the gateway, or an unclassified error.
     Internal = 500 "internal" Gateway "The gateway failed";
     /// A module or a plugin failed.
     Module = 500 "module_error" Module "A module failed";
-    /// A module or a plugin ran into one of its limits.
+    /// A module or a plugin exceeded one of its limits.
     ModuleLimit = 500 "module_limit" Module "A module reached a limit";
-    /// The gateway does not do what the request asks for.
+    /// The gateway does not support this request.
     NotImplemented = 501 "not_implemented" Client "The gateway does not support this request";
-    /// No connection to the upstream could be made: nothing was sent.
+    /// No connection to the upstream was possible, so nothing was sent.
     UpstreamConnect = 502 "upstream_connect_failed" Upstream "The upstream cannot be reached";
-    /// The upstream closed or reset the connection before an answer.
+    /// The upstream closed or reset the connection before its response.
     UpstreamReset = 502 "upstream_reset" Upstream "The upstream closed the connection";
-    /// What the upstream sent is not valid HTTP.
+    /// The upstream sent invalid HTTP.
     UpstreamProtocol = 502 "upstream_protocol" Upstream "The upstream sent an invalid answer";
-    /// All permits and queue places are taken.
+    /// All places of a concurrency limit and of its queue are taken.
     Overloaded = 503 "overloaded" Gateway "The gateway is overloaded";
-    /// Credentials cannot be checked now: those who know whether they are right cannot be asked.
+    /// The credentials cannot be verified at the moment, because the service that does it is unavailable.
     AuthUnavailable = 503 "auth_unavailable" Gateway "Credentials cannot be checked at the moment";
     /// The circuit breaker is open.
     CircuitOpen = 503 "circuit_open" Upstream "The circuit breaker is open";
-    /// The service has no endpoint that could take the request.
+    /// The service has no endpoint for the request.
     NoEndpoint = 503 "no_endpoint" Upstream "The service has no endpoint";
-    /// No connection to the upstream within `timeouts.connect`: nothing was sent.
+    /// The connection to the upstream took longer than `timeouts.connect`, so nothing was sent.
     ConnectTimeout = 504 "upstream_connect_timeout" Upstream "The upstream did not accept a connection in time";
-    /// No answer from the upstream in time.
+    /// The upstream did not respond in time.
     UpstreamTimeout = 504 "upstream_timeout" Upstream "The upstream did not answer in time";
     /// The request came back to this gateway.
     LoopDetected = 508 "loop_detected" Gateway "The request came back to this gateway";
@@ -142,9 +142,40 @@ impl ErrorKind {
         }
         None
     }
+
+    /// The kind of a well-known error of another crate. reqwest has the error of hyper's client as a cause.
+    pub(crate) fn of_foreign(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        if error.is::<http_body_util::LengthLimitError>() {
+            Some(Self::BodyTooLarge)
+        } else if error.is::<tower::load_shed::error::Overloaded>() {
+            Some(Self::Overloaded)
+        } else if error.is::<tower::timeout::error::Elapsed>() {
+            Some(Self::UpstreamTimeout)
+        } else {
+            let client = error.downcast_ref::<hyper_util::client::legacy::Error>()?;
+            client.is_connect().then_some(Self::UpstreamConnect)
+        }
+    }
 }
 
-/// An error with its class. Cheap to move: one pointer.
+/// Calls `work`, and turns its panic into an [`ErrorKind::Internal`].
+///
+/// # Errors
+/// `work` has panicked. Do not use its state again.
+#[inline]
+pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, Error> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).map_err(|panic| panicked(&*panic))
+}
+
+#[cold]
+fn panicked(panic: &(dyn std::any::Any + Send)) -> Error {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+    Error::new(ErrorKind::Internal)
+        .with_cause(format!("panic: {}", message.unwrap_or("no message")))
+}
+
+/// A classified error. It is one pointer, so moving it is cheap.
 pub struct Error(Box<Inner>);
 
 struct Inner {
@@ -152,66 +183,97 @@ struct Inner {
     origin: Origin,
     status: Option<StatusCode>,
     detail: Option<String>,
+    private: bool,
     headers: Vec<(HeaderName, HeaderValue)>,
     attempts: u32,
     upstream: Option<String>,
+    elsewhere: bool,
     cause: Option<BoxError>,
 }
 
 impl Error {
-    /// An error of a kind, with the kind's own origin and title.
+    /// An error with the default origin and title of its kind.
     pub fn new(kind: ErrorKind) -> Self {
         Self(Box::new(Inner {
             kind,
             origin: kind.origin(),
             status: None,
             detail: None,
+            private: false,
             headers: Vec::new(),
             attempts: 0,
             upstream: None,
+            elsewhere: false,
             cause: None,
         }))
     }
 
-    /// Adds the reason for logs; clients never see it.
+    /// Adds the cause for logs. Clients never see it.
     pub fn with_cause(mut self, cause: impl Into<BoxError>) -> Self {
         self.0.cause = Some(cause.into());
         self
     }
 
-    /// Replaces the sentence that clients read as `detail`.
+    /// Replaces the sentence in `detail`, which clients read.
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
+        self.0.private = false;
         self
     }
 
-    /// Replaces the status of the default answer: what a limit is configured to refuse with.
+    /// Replaces the sentence in `detail` for the log and for error handlers. Clients read the title instead.
+    pub fn with_private_detail(self, detail: impl Into<String>) -> Self {
+        let mut error = self.with_detail(detail);
+        error.0.private = true;
+        error
+    }
+
+    /// The sentence that clients read.
+    pub(crate) fn public_detail(&self) -> &str {
+        match self.0.private {
+            true => self.0.kind.title(),
+            false => self.detail(),
+        }
+    }
+
+    /// Replaces the status of the default response, for limits with a configurable status.
     pub fn with_status(mut self, status: StatusCode) -> Self {
         self.0.status = Some(status);
         self
     }
 
-    /// Adds a header to the default answer, such as `Allow` or `Retry-After`.
+    /// Adds a header to the default response, such as `Allow` or `Retry-After`.
     pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.0.headers.push((name, value));
         self
     }
 
-    /// Says how many tries the upstream got and the address of the last one.
+    /// Sets the number of attempts and the address of the last one.
     pub fn with_attempts(mut self, attempts: u32, upstream: Option<String>) -> Self {
         self.0.attempts = attempts;
         self.0.upstream = upstream.or(self.0.upstream);
         self
     }
 
-    /// The same after `tries` calls, of which a last one that was [refused](Self::refused) was no attempt.
+    /// Sets whether there is another endpoint that this request has not tried.
+    pub(crate) fn set_another_endpoint(&mut self, left: bool) {
+        self.0.elsewhere = left;
+    }
+
+    /// Whether there is another endpoint that this request has not tried.
+    pub(crate) fn has_another_endpoint(&self) -> bool {
+        self.0.elsewhere
+    }
+
+    /// Sets the number of attempts after `tries` calls. The last call does not count if it was
+    /// [refused](Self::refused).
     pub(crate) fn after(self, tries: u32) -> Self {
         let attempts = tries - u32::from(self.refused());
         self.with_attempts(attempts, None)
     }
 
-    /// Gives any boxed error a class: itself if it is an [`Error`], a known cause in its chain
-    /// (a body above its limit, a deadline), and [`ErrorKind::Internal`] otherwise.
+    /// Classifies any boxed error. An [`Error`] stays as it is. A known cause in its chain, such as an exceeded body
+    /// limit or a timeout, determines the kind; all others are [`ErrorKind::Internal`].
     pub fn classify(error: BoxError) -> Self {
         let error = match error.downcast::<Error>() {
             Ok(own) => return *own,
@@ -220,34 +282,34 @@ impl Error {
         let mut next: Option<&(dyn std::error::Error + 'static)> = Some(error.as_ref());
         while let Some(link) = next {
             if let Some(own) = link.downcast_ref::<Error>() {
-                return Self::new(own.kind())
-                    .with_detail(own.detail().to_owned())
-                    .with_cause(error);
+                let mut copy = Self::new(own.kind()).with_detail(own.detail());
+                copy.0.private = own.0.private;
+                return copy.with_cause(error);
             }
-            if link.is::<http_body_util::LengthLimitError>() {
-                return Self::new(ErrorKind::BodyTooLarge).with_cause(error);
+            if let Some(kind) = ErrorKind::of_foreign(link) {
+                return Self::new(kind).with_cause(error);
             }
             next = link.source();
         }
         Self::new(ErrorKind::Internal).with_cause(error)
     }
 
-    /// A failure inside the hook `hook` of the module or plugin `name`; an [`Error`] stays what it is.
+    /// A failure in the hook `hook` of the module or plugin `name`. An [`Error`] stays as it is.
     pub fn module(error: BoxError, name: &str, hook: &str) -> Self {
         match error.downcast::<Error>() {
             Ok(own) => *own,
             Err(other) => Self::new(ErrorKind::Module)
-                .with_detail(format!("module `{name}` failed in {hook}"))
+                .with_private_detail(format!("module `{name}` failed in {hook}"))
                 .with_cause(other),
         }
     }
 
-    /// What happened.
+    /// The kind.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Who is to blame.
+    /// The party that caused the error.
     pub fn origin(&self) -> Origin {
         self.0.origin
     }
@@ -257,7 +319,7 @@ impl Error {
         self.0.kind.code()
     }
 
-    /// The status of the default answer.
+    /// The status of the default response.
     pub fn status(&self) -> StatusCode {
         self.0.status.unwrap_or(self.0.kind.status())
     }
@@ -267,22 +329,22 @@ impl Error {
         self.0.detail.as_deref().unwrap_or(self.0.kind.title())
     }
 
-    /// Headers of the default answer.
+    /// Headers of the default response.
     pub fn headers(&self) -> &[(HeaderName, HeaderValue)] {
         &self.0.headers
     }
 
-    /// How many tries the upstream got; 0 when none was made.
+    /// Number of attempts at the upstream.
     pub fn attempts(&self) -> u32 {
         self.0.attempts
     }
 
-    /// The endpoint of the last try, for logs and error handlers.
+    /// The endpoint of the last attempt, for logs and error handlers.
     pub fn upstream(&self) -> Option<&str> {
         self.0.upstream.as_deref()
     }
 
-    /// The reason in words, with all that it came from: for logs and error handlers.
+    /// The cause with its own causes as text, for logs and error handlers.
     pub fn cause_text(&self) -> Option<String> {
         let mut next = std::error::Error::source(self);
         let mut links = Vec::new();
@@ -293,7 +355,7 @@ impl Error {
         (!links.is_empty()).then(|| links.join(": "))
     }
 
-    /// Whether another try may end differently, whatever the method: only when nothing was sent.
+    /// Whether nothing was sent, so that a retry is safe for every method.
     pub fn unsent(&self) -> bool {
         matches!(
             self.0.kind,
@@ -301,7 +363,7 @@ impl Error {
         )
     }
 
-    /// Whether nobody was asked at all: the circuit is open, there is no endpoint, or all places are taken.
+    /// Whether no endpoint was asked: the circuit is open, there is no endpoint, or all places are taken.
     pub fn refused(&self) -> bool {
         matches!(
             self.0.kind,
@@ -309,14 +371,14 @@ impl Error {
         )
     }
 
-    /// Whether it speaks against what was asked, as breakers and health checks see it; what the client, a limit or
-    /// a module did, does not.
+    /// Whether the error counts as a failure of the upstream for circuit breakers and health checks. Errors of the
+    /// client, a limit or a module do not.
     pub fn blames_inside(&self) -> bool {
         let failed = self.0.origin == Origin::Upstream || self.0.kind == ErrorKind::Internal;
         failed && !self.refused()
     }
 
-    /// Whether another try may end differently, for a request that may be sent twice.
+    /// Whether a retry may succeed, for a request that may be sent twice.
     pub fn retryable(&self) -> bool {
         self.unsent()
             || matches!(

@@ -1,34 +1,56 @@
-//! One request and its response, as every layer and hook sees it: floor 0.
+//! One request and its response, as all layers and hooks see it. Floor 0.
 //!
-//! An [`Exchange`] is one `Arc` in the request's extensions. The outermost layer makes it (or the first
-//! hook layer, in a stack of someone else's); each hook layer clones it before it calls inward, so that
-//! response and error hooks see it, and puts it back into a request that a hook replaced.
+//! An [`Exchange`] is one `Arc` in the request's extensions. The outermost layer creates it; in a stack without DGate's
+//! outer layers, the first hook layer does. Each hook layer clones it before it calls the inner service, so that
+//! response and error hooks see it, and attaches it again if a hook replaced the request.
 
-use crate::body::Request;
+mod address;
+mod connection;
+mod observer;
+
+pub use address::PublicAddress;
+pub use connection::{Belongings, Connection, Link};
+pub use observer::Observer;
+
+use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::consumer::Consumers;
+use crate::error::Error;
 use crate::metrics::RouteMetrics;
 use crate::target::Target;
-use http::{HeaderName, HeaderValue, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
-/// The context of one request; `ctx` in hooks. Cloning costs one count.
+/// The context of one request, `ctx` in hooks. Cloning it costs one reference count.
 #[derive(Clone)]
 pub struct Exchange(Arc<Inner>);
 
-/// An [`Exchange`] for what [`Exchange::vars`] hold in turn: it does not keep the exchange.
+/// A weak reference to an [`Exchange`], for values in [`Exchange::vars`], which must not keep their own exchange alive.
 #[derive(Clone)]
 pub struct WeakExchange(Weak<Inner>);
 
 impl WeakExchange {
-    /// The exchange, while its request goes on.
+    /// The exchange, if it still exists.
     pub fn upgrade(&self) -> Option<Exchange> {
         self.0.upgrade().map(Exchange)
     }
+}
+
+/// Calls the request handler of a module, or returns the request.
+pub(crate) type Interceptor =
+    fn(Exchange, Request) -> ControlFlow<BoxFuture<Result<Response, BoxError>>, Request>;
+
+/// Provides what the extractors of axum read from a request.
+#[doc(hidden)]
+pub trait Extractors: std::fmt::Debug + Send + Sync {
+    /// Adds the client address, and with `path` also the path parameters.
+    fn prepare(&self, ctx: &Exchange, req: &mut Request, path: bool);
 }
 
 struct Inner {
@@ -38,43 +60,58 @@ struct Inner {
     revision: AtomicU64,
     attempt: AtomicU32,
     hooked: AtomicBool,
+    max_buffered_body: AtomicU64,
+    /// Whether `max_buffered_body` also applies to routes with their own `max_body`.
+    buffer_limit_is_fixed: AtomicBool,
+    interceptor: OnceLock<Interceptor>,
+    /// An error that is already a response.
+    failure: OnceLock<Mutex<Option<Error>>>,
     route: OnceLock<Arc<RouteInfo>>,
     params: OnceLock<Params>,
+    /// Takes the place of `route` and `params`.
+    replaced: OnceLock<Box<(Arc<RouteInfo>, Params)>>,
+    observer: OnceLock<Box<dyn Observer>>,
+    spelling: OnceLock<Box<Spelling>>,
     identity: OnceLock<Arc<Identity>>,
     guest: OnceLock<Arc<Identity>>,
     hidden: Mutex<Hidden>,
     target: Mutex<Option<Target>>,
     upgrade: Mutex<Option<OnUpgrade>>,
+    left: OnceLock<watch::Sender<bool>>,
     vars: Mutex<http::Extensions>,
     state: Mutex<serde_json::Map<String, serde_json::Value>>,
 }
 
-/// Where a request came from.
+/// The origin of a request.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// The other end of the connection; absent when embedded without `ConnectInfo`.
+    /// The address of the connection's other end. Absent if DGate is embedded without `ConnectInfo`.
     pub peer: Option<SocketAddr>,
-    /// The one client address: the peer, or what a trusted proxy said.
+    /// The client address: the peer, or the address that a trusted proxy reported.
     pub ip: Option<IpAddr>,
-    /// The TLS session of the connection, when there is one.
+    /// The TLS session of the connection, if there is one.
     pub tls: Option<Arc<ClientTls>>,
+    /// The connection, if a listener of the gateway serves it.
+    pub connection: Option<Connection>,
+    /// The address that the client asked for. Absent outside a gateway, and for a request without a host.
+    pub address: Option<PublicAddress>,
 }
 
-/// What is known of the TLS session with a client.
+/// The TLS session with a client.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTls {
     /// `TLSv1.2` or `TLSv1.3`.
     pub version: &'static str,
-    /// The name that the client asked for.
+    /// The server name (SNI) that the client requested.
     pub sni: Option<Arc<str>>,
-    /// The certificate that the client showed.
+    /// The client certificate.
     pub cert: Option<ClientCert>,
 }
 
 impl ClientTls {
-    /// A session of this version, for this name.
+    /// A session with this version and server name.
     pub fn new(version: &'static str, sni: Option<Arc<str>>) -> Self {
         Self {
             version,
@@ -84,17 +121,17 @@ impl ClientTls {
     }
 }
 
-/// A client's certificate.
+/// A client certificate.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCert {
-    /// Its subject, as RFC 4514 writes names.
+    /// Its subject in the format of RFC 4514.
     pub subject: String,
-    /// SHA-256 of the certificate in DER, in hex digits.
+    /// SHA-256 of the DER encoding, in hex digits.
     pub sha256: String,
 }
 
-/// The route that took the request.
+/// The route of a request.
 #[non_exhaustive]
 #[derive(Debug, Default)]
 pub struct RouteInfo {
@@ -106,29 +143,59 @@ pub struct RouteInfo {
     pub name: Arc<str>,
     /// Tags of the route.
     pub tags: Vec<String>,
-    /// Path patterns of the route, as written.
+    /// Path patterns of the route, as configured.
     pub paths: Vec<String>,
-    /// Name of the service, when there is one.
+    /// Name of the service, if there is one.
     pub service: Option<Arc<str>>,
     /// Tags of the service.
     pub service_tags: Vec<String>,
-    /// URLs of the service, as written.
+    /// URLs of the service, as configured.
     pub service_urls: Vec<String>,
+    /// The route's own `max_body` in bytes, if it has one. `u64::MAX` stands for `none`.
+    pub max_body: Option<u64>,
     /// The counters of the route.
     pub metrics: RouteMetrics,
-    /// The consumers of the namespace, when there are some and a plugin of the route looks for one
+    /// Present for the routes of a program.
+    #[doc(hidden)]
+    pub extractors: Option<Arc<dyn Extractors>>,
+    /// The consumers of the namespace, if there are any and a plugin of the route needs them
     /// ([`Plugin::CONSUMERS`](crate::Plugin::CONSUMERS)).
     pub consumers: Option<Arc<Consumers>>,
+    /// Time limit for each frame of a request body that is buffered: `timeouts.request`. `None`: no limit.
+    pub body_timeout: Option<Duration>,
+    /// Maximum pause in a response body: `timeouts.idle`. `None`: no limit.
+    pub idle_timeout: Option<Duration>,
 }
 
 /// Path parameters, percent-decoded, in the order of the pattern.
 pub type Params = Vec<(String, String)>;
 
-/// Credentials that the client showed and a plugin has taken out of the request.
+/// The original spelling of a path with dot segments. Hooks see the normalised path.
+#[derive(Debug)]
+pub(crate) struct Spelling {
+    normal: Box<str>,
+    sent: Box<str>,
+    climbs: bool,
+}
+
+impl Spelling {
+    /// The path for the upstream in place of `path`, below `base`: the path as the client sent it. `None` if a hook has
+    /// changed the path, or if the dot segments would leave the base path.
+    pub(crate) fn of(&self, path: &str, base: &str) -> Option<&str> {
+        let keeps = *self.normal == *path && (base.is_empty() || !self.climbs);
+        keeps.then_some(&*self.sent)
+    }
+}
+
+/// The request headers for the next attempt.
+#[derive(Clone)]
+struct AttemptHeaders(HeaderMap);
+
+/// Credentials that a plugin has removed from the request.
 #[derive(Default)]
 pub(crate) struct Hidden {
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
-    /// The target as it was before.
+    /// The target before the credentials in it were removed.
     pub(crate) target: Option<Uri>,
 }
 
@@ -140,13 +207,13 @@ pub struct Identity {
     pub name: String,
     /// Its groups.
     pub groups: Vec<String>,
-    /// What else is declared of it, in whatever shape.
+    /// Additional data.
     pub metadata: serde_json::Value,
     pub(crate) told: Told,
 }
 
-/// Name and groups of an [`Identity`] as upstreams are told them, made when it is first let in. A copy, which may be
-/// changed, has its own.
+/// Name and groups of an [`Identity`] as header values, created at the first use. A clone starts empty, because it may
+/// be changed.
 #[derive(Debug, Default)]
 pub(crate) struct Told(pub(crate) OnceLock<Option<(HeaderValue, Option<HeaderValue>)>>);
 
@@ -157,12 +224,12 @@ impl Clone for Told {
 }
 
 impl Exchange {
-    /// A new exchange with a random id, begun now.
+    /// A new exchange with a random id. Its time starts now.
     pub fn new(client: Client) -> Self {
         Self::with_id(random_id(), client)
     }
 
-    /// A new exchange under an id from elsewhere: visible ASCII.
+    /// A new exchange with an existing id, which must be visible ASCII.
     pub fn with_id(id: HeaderValue, client: Client) -> Self {
         Self(Arc::new(Inner {
             id,
@@ -171,13 +238,21 @@ impl Exchange {
             revision: AtomicU64::new(0),
             attempt: AtomicU32::new(0),
             hooked: AtomicBool::new(false),
+            max_buffered_body: AtomicU64::new(u64::MAX),
+            buffer_limit_is_fixed: AtomicBool::new(false),
+            interceptor: OnceLock::new(),
+            failure: OnceLock::new(),
             route: OnceLock::new(),
             params: OnceLock::new(),
+            replaced: OnceLock::new(),
+            observer: OnceLock::new(),
+            spelling: OnceLock::new(),
             identity: OnceLock::new(),
             guest: OnceLock::new(),
             hidden: Mutex::default(),
             target: Mutex::new(None),
             upgrade: Mutex::new(None),
+            left: OnceLock::new(),
             vars: Mutex::new(http::Extensions::new()),
             state: Mutex::new(serde_json::Map::new()),
         }))
@@ -188,7 +263,7 @@ impl Exchange {
         req.extensions().get()
     }
 
-    /// The exchange of a request; one is made and put into it when there is none.
+    /// The exchange of a request. Creates and attaches one if there is none.
     pub fn ensure(req: &mut Request) -> Self {
         if let Some(known) = Self::of(req) {
             return known.clone();
@@ -198,18 +273,18 @@ impl Exchange {
         made
     }
 
-    /// The same exchange, not kept by it.
+    /// A weak reference to this exchange.
     pub fn downgrade(&self) -> WeakExchange {
         WeakExchange(Arc::downgrade(&self.0))
     }
 
-    /// Puts this exchange into a request, and takes over its pending upgrade.
+    /// Attaches this exchange to a request, and takes over the pending upgrade of the request.
     pub fn attach(&self, req: &mut Request) {
         self.adopt_upgrade(req);
         req.extensions_mut().insert(self.clone());
     }
 
-    /// Takes over the pending upgrade of a request that goes on with this exchange beside it.
+    /// Takes over the pending upgrade of a request without attaching the exchange to it.
     pub fn adopt_upgrade(&self, req: &mut Request) {
         let extensions = req.extensions_mut();
         if !extensions.is_empty()
@@ -219,118 +294,235 @@ impl Exchange {
         }
     }
 
-    /// The request id, as in `X-Request-Id` and the logs.
+    /// The request id, as in `X-Request-Id` and in the logs.
     pub fn id(&self) -> &str {
         self.0.id.to_str().unwrap_or("")
     }
-    /// The request id as a header has it.
+    /// The request id as a header value.
     pub fn id_value(&self) -> &HeaderValue {
         &self.0.id
     }
-    /// When the head of the request had arrived.
+    /// The time at which the head of the request was complete.
     pub fn started(&self) -> Instant {
         self.0.started
     }
-    /// Where the request came from.
+    /// The origin of the request.
     pub fn client(&self) -> &Client {
         &self.0.client
     }
-    /// The one client address.
+    /// The client address.
     pub fn client_ip(&self) -> Option<IpAddr> {
         self.0.client.ip
     }
-    /// The revision of the configuration that serves this request; 0 outside a gateway.
+    /// The revision of the configuration that serves this request. 0 outside a gateway.
     pub fn revision(&self) -> u64 {
         self.0.revision.load(Relaxed)
     }
-    /// Notes the revision.
+    /// Sets the revision.
     pub fn set_revision(&self, revision: u64) {
         self.0.revision.store(revision, Relaxed);
     }
-    /// The number of the current attempt at the upstream, from 0.
+    /// The number of the current attempt at the upstream, starting at 0.
     pub fn attempt(&self) -> u32 {
         self.0.attempt.load(Relaxed)
     }
-    /// Notes the number of the current attempt.
+    /// Sets the number of the current attempt.
     pub fn set_attempt(&self, attempt: u32) {
         self.0.attempt.store(attempt, Relaxed);
     }
-    /// The route, once the router has chosen.
+    /// The route, after the router has chosen one.
     pub fn route(&self) -> Option<&Arc<RouteInfo>> {
-        self.0.route.get()
+        match self.0.replaced.get() {
+            Some(replaced) => Some(&replaced.0),
+            None => self.0.route.get(),
+        }
     }
-    /// Notes the route and its parameters; the first call wins.
+    /// Sets the route and its parameters. Only the first call has an effect.
     pub fn set_route(&self, route: Arc<RouteInfo>, params: Params) {
         let _ = self.0.route.set(route);
         if !params.is_empty() {
             let _ = self.0.params.set(params);
         }
     }
+    /// Replaces the route and its parameters, for a rollout that chooses the version after the authentication. Only the
+    /// first call has an effect.
+    pub fn replace_route(&self, route: Arc<RouteInfo>, params: Params) {
+        let _ = self.0.replaced.set(Box::new((route, params)));
+    }
+    /// Maximum number of bytes of the request body that a hook may read into memory. Unlimited outside a gateway.
+    pub fn max_buffered_body(&self) -> u64 {
+        match self.route().and_then(|route| route.max_body) {
+            Some(own) if !self.0.buffer_limit_is_fixed.load(Relaxed) => own,
+            _ => self.0.max_buffered_body.load(Relaxed),
+        }
+    }
+    /// Sets the limit for buffered request bodies. Unless it is `fixed`, the `max_body` of a route replaces it.
+    pub fn set_max_buffered_body(&self, bytes: u64, fixed: bool) {
+        self.0.max_buffered_body.store(bytes, Relaxed);
+        self.0.buffer_limit_is_fixed.store(fixed, Relaxed);
+    }
+    /// The observer, if a rollout counts this exchange.
+    pub fn observer(&self) -> Option<&dyn Observer> {
+        self.0.observer.get().map(|observer| &**observer)
+    }
+    /// The counters of the route. The candidate of a rollout has its own.
+    pub(crate) fn route_metrics(&self) -> Option<&RouteMetrics> {
+        match self.observer().and_then(|observer| observer.candidate()) {
+            Some((_, metrics)) => Some(metrics),
+            None => self.route().map(|route| &route.metrics),
+        }
+    }
+    /// Sets the observer. Only the first call has an effect.
+    pub fn set_observer(&self, observer: impl Observer) {
+        let _ = self.0.observer.set(Box::new(observer));
+    }
     /// Path parameters, percent-decoded.
     pub fn params(&self) -> &[(String, String)] {
-        self.0.params.get().map(Vec::as_slice).unwrap_or_default()
+        match self.0.replaced.get() {
+            Some(replaced) => &replaced.1,
+            None => self.0.params.get().map(Vec::as_slice).unwrap_or_default(),
+        }
     }
-    /// One path parameter by name.
+    /// Sets the original spelling of a path, `sent`, if hooks see the `normal` form. The upstream gets `sent` unless a
+    /// hook changes the path. `climbs`: the dot segments of `sent` lead above the root, and so out of any base path.
+    pub fn set_spelling(&self, normal: &str, sent: &str, climbs: bool) {
+        let _ = self.0.spelling.set(Box::new(Spelling {
+            normal: normal.into(),
+            sent: sent.into(),
+            climbs,
+        }));
+    }
+    /// The original spelling of the path, if hooks see a normalised one.
+    pub(crate) fn spelling(&self) -> Option<&Spelling> {
+        self.0.spelling.get().map(|spelling| &**spelling)
+    }
+    /// A path parameter by name.
     pub fn param(&self, name: &str) -> Option<&str> {
         self.params()
             .iter()
             .find(|(n, _)| n == name)
             .map(|(_, v)| v.as_str())
     }
-    /// The consumer, once an authentication plugin has recognised one; otherwise the one that it lets requests
-    /// without credentials pass as.
+    /// The consumer that an authentication plugin recognised, or else the anonymous consumer.
     pub fn identity(&self) -> Option<&Identity> {
         self.proven().or(self.0.guest.get()).map(|known| &**known)
     }
-    /// The consumer that credentials were shown for.
+    /// Whether the credentials of a consumer were verified. False for an anonymous consumer.
+    pub fn is_authenticated(&self) -> bool {
+        self.proven().is_some()
+    }
+    /// The consumer whose credentials were verified.
     pub(crate) fn proven(&self) -> Option<&Arc<Identity>> {
         self.0.identity.get()
     }
-    /// Notes the consumer that credentials were shown for; false when there was one already, which stays.
+    /// Sets the consumer whose credentials were verified. Returns false if there is one already, which stays.
     pub fn set_identity(&self, identity: impl Into<Arc<Identity>>) -> bool {
         self.0.identity.set(identity.into()).is_ok()
     }
-    /// Notes the consumer that a request without credentials passes as, until some are shown.
+    /// Sets the anonymous consumer. A consumer with verified credentials replaces it.
     pub(crate) fn set_guest(&self, identity: Arc<Identity>) -> bool {
         self.0.guest.set(identity).is_ok()
     }
-    /// Credentials that were taken out of the request; hold the guard only for a moment.
+    /// Credentials that were removed from the request. Hold the guard only briefly.
     pub(crate) fn hidden(&self) -> parking_lot::MutexGuard<'_, Hidden> {
         self.0.hidden.lock()
     }
-    /// Chooses where the next attempt goes, instead of the balancer.
+    /// Sets the target of the next attempt instead of asking the load balancer.
     pub fn set_target(&self, target: Option<Target>) {
         *self.0.target.lock() = target;
     }
-    /// Whether the next attempt's target is chosen and may speak HTTP/2, as any with TLS.
-    pub(crate) fn has_tls_target(&self) -> bool {
-        self.0.target.lock().as_ref().is_some_and(Target::https)
+    /// Whether the next attempt has a target that may use HTTP/2, as every target with TLS may.
+    pub(crate) fn has_http2_target(&self) -> bool {
+        self.0
+            .target
+            .lock()
+            .as_ref()
+            .is_some_and(Target::may_use_http2)
     }
-    /// Takes the choice for the next attempt.
+    /// Takes the target of the next attempt.
     pub fn take_target(&self) -> Option<Target> {
         self.0.target.lock().take()
     }
-    /// Takes the client's side of a pending upgrade; only the client stage does.
+    /// Replaces the request headers for one attempt. Call it in `fetch_upstream`.
+    pub fn set_attempt_headers(&self, headers: HeaderMap) {
+        self.vars().insert(AttemptHeaders(headers));
+    }
+    /// Takes the headers that a `fetch_upstream` hook has set.
+    pub(crate) fn take_attempt_headers(&self) -> Option<HeaderMap> {
+        self.vars().remove::<AttemptHeaders>().map(|set| set.0)
+    }
+    /// Becomes true if the client disconnects before the end of the response.
+    pub fn client_left(&self) -> watch::Receiver<bool> {
+        self.0.left.get_or_init(Default::default).subscribe()
+    }
+    /// Reports to [`Self::client_left`] that the client has closed its sending side. The request continues, because
+    /// such a client may still read, and the listener needs seconds to rule that out.
+    #[inline]
+    pub fn check_client(&self) {
+        let wanted = self.hooked() || self.0.left.get().is_some();
+        if wanted
+            && self
+                .0
+                .client
+                .connection
+                .as_ref()
+                .is_some_and(Connection::has_ended)
+        {
+            self.set_client_left();
+        }
+    }
+    /// Records that the client has disconnected.
+    pub(crate) fn set_client_left(&self) {
+        self.0.left.get_or_init(Default::default).send_replace(true);
+    }
+    /// Moves the pending upgrade to another exchange.
+    pub(crate) fn pass_upgrade(&self, other: &Self) {
+        if let Some(upgrade) = self.take_upgrade() {
+            *other.0.upgrade.lock() = Some(upgrade);
+        }
+    }
+    /// Takes the client's side of a pending upgrade. Only the upstream client calls it.
     pub fn take_upgrade(&self) -> Option<OnUpgrade> {
         self.0.upgrade.lock().take()
     }
-    /// Whether the request asks for an upgrade that the listener can give.
+    /// The client's side of a pending upgrade, which stays in the exchange.
+    pub(crate) fn pending_upgrade(&self) -> Option<OnUpgrade> {
+        self.0.upgrade.lock().clone()
+    }
+    /// Whether the request asks for an upgrade that the listener supports.
     pub fn wants_upgrade(&self) -> bool {
         self.0.upgrade.lock().is_some()
     }
-    /// Typed values that layers and plugins share; hold the guard only for a moment.
+    /// Typed values that layers and plugins share. Hold the guard only briefly.
     pub fn vars(&self) -> parking_lot::MutexGuard<'_, http::Extensions> {
         self.0.vars.lock()
     }
-    /// JSON values shared by all hooks, modules included: `ctx.state`.
+    /// JSON values that all hooks share, including those of modules: `ctx.state`.
     pub fn state(&self) -> parking_lot::MutexGuard<'_, serde_json::Map<String, serde_json::Value>> {
         self.0.state.lock()
     }
-    /// Whether a module left a hook for the stages below: one load, so that a plain proxy pays nothing.
+    /// Whether a module has recorded a hook for the end of the stack. One atomic load, so that a plain proxy pays
+    /// almost nothing.
     pub(crate) fn hooked(&self) -> bool {
         self.0.hooked.load(Relaxed)
     }
-    /// Says that a module left a hook in [`Self::vars`].
+    /// Present if a module has recorded a request handler.
+    pub(crate) fn interceptor(&self) -> Option<Interceptor> {
+        self.0.interceptor.get().copied()
+    }
+    /// Sets the function that the end of the stack calls.
+    pub(crate) fn set_interceptor(&self, interceptor: Interceptor) {
+        let _ = self.0.interceptor.set(interceptor);
+    }
+    /// Keeps an error that has become a response.
+    pub(crate) fn set_failure(&self, error: Error) {
+        *self.0.failure.get_or_init(Default::default).lock() = Some(error);
+    }
+    /// Takes the error that has become a response.
+    pub(crate) fn take_failure(&self) -> Option<Error> {
+        self.0.failure.get()?.lock().take()
+    }
+    /// Records that [`Self::vars`] contains a hook for the end of the stack.
     pub(crate) fn set_hooked(&self) {
         self.0.hooked.store(true, Relaxed);
     }
@@ -346,7 +538,7 @@ impl std::fmt::Debug for Exchange {
     }
 }
 
-/// 32 random hex digits: a request id and a W3C trace id at once. Unique, not secret.
+/// 32 random hex digits, valid as a request id and as a W3C trace id. Unique, but not secret.
 pub fn random_id() -> HeaderValue {
     let id = random_u128();
     let mut digits = [0; 32];
@@ -355,19 +547,19 @@ pub fn random_id() -> HeaderValue {
     HeaderValue::from_bytes(&digits).expect("hex digits are a valid header value")
 }
 
-/// What [`random_id`] is made of; its lower half is not 0, so that it is a trace id (W3C).
+/// The number behind [`random_id`]. Its lower half is not 0, as W3C requires of trace ids.
 pub(crate) fn random_u128() -> u128 {
     (u128::from(fastrand::u64(..)) << 64) | u128::from(fastrand::u64(1..))
 }
 
-/// Writes 16 hex digits; every request pays for some, and `format!` costs five times as much.
+/// Writes 16 hex digits. Every request needs this, and `format!` takes five times as long.
 pub(crate) fn write_hex(to: &mut [u8], value: u64) {
     const ONES: u64 = 0x0101_0101_0101_0101;
     for (half, bits) in to
         .chunks_exact_mut(8)
         .zip([value >> 32, value & 0xffff_ffff])
     {
-        // Each half byte into a byte of its own, then all eight at once into digits.
+        // Spreads the half bytes over one byte each, then turns all eight into digits at once.
         let bits = (bits | (bits << 16)) & 0x0000_ffff_0000_ffff;
         let bits = (bits | (bits << 8)) & 0x00ff_00ff_00ff_00ff;
         let bits = (bits | (bits << 4)) & 0x0f0f_0f0f_0f0f_0f0f;
@@ -382,7 +574,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_digits_are_those_of_format() {
+    fn writes_the_same_hex_digits_as_format() {
         for value in [
             0,
             9,

@@ -1,4 +1,4 @@
-//! By what limits tell requests apart: floor 0.
+//! The keys by which limits group requests. Floor 0.
 //!
 //! ```
 //! use dgate_core::{Exchange, Key, exchange::Client, key::Keys};
@@ -19,33 +19,34 @@ use http::{HeaderMap, HeaderName};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize, Serializer};
+use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use std::fmt;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// By what requests are told apart: `client_ip`, `consumer`, `header:NAME`, `route` or `global`.
+/// Groups requests by `client_ip`, `consumer`, `header:NAME`, `route` or `global`.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Key {
-    /// The client address: IPv4 as it is, of IPv6 the network of 64 bits, since a client has all of one.
+    /// The client address. IPv6 addresses are grouped by their /64 network, because one client usually has all of it.
     #[default]
     ClientIp,
-    /// The consumer that an authentication plugin recognised, of its namespace; the client address when there is none,
-    /// also for requests that pass as an anonymous one.
+    /// The consumer that an authentication plugin recognised. Requests without one, or with an anonymous one, are
+    /// grouped by client address.
     Consumer,
-    /// The value of a header; the client address when it is absent.
+    /// The value of a header. Requests without the header are grouped by client address.
     Header(HeaderName),
     /// The route.
     Route,
-    /// Nothing: all requests are alike.
+    /// All requests share one group.
     Global,
 }
 
-/// Why a text is no [`Key`].
+/// An invalid [`Key`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no key: write {EXPECTED}")]
+#[error("invalid key `{0}`: expected {EXPECTED}")]
 pub struct KeyError(String);
 
 const EXPECTED: &str = "`client_ip`, `consumer`, `header:NAME`, `route` or `global`";
@@ -68,7 +69,7 @@ impl FromStr for Key {
 }
 
 impl Key {
-    /// The word without the name of the header: `header` for `header:x-api-key`.
+    /// The first word: `header` for `header:x-api-key`.
     pub fn word(&self) -> &'static str {
         match self {
             Self::ClientIp => "client_ip",
@@ -118,9 +119,9 @@ impl JsonSchema for Key {
     }
 }
 
-/// Turns requests into keys of 128 bits, so that what is kept for a key does not grow with what a client sends.
+/// Turns requests into keys of 128 bits, so that the memory per key does not depend on what a client sends.
 ///
-/// The hash has a random seed that no client knows: two keys that meet are as likely as two equal UUIDs.
+/// The hash has a random seed that clients do not know. A collision is as unlikely as two equal random UUIDs.
 #[derive(Clone, Debug)]
 pub struct Keys {
     by: Key,
@@ -128,7 +129,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Keys by this, with a new seed.
+    /// Groups requests by `by`, with a new seed.
     pub fn new(by: Key) -> Self {
         Self {
             by,
@@ -136,59 +137,91 @@ impl Keys {
         }
     }
 
-    /// By what.
+    /// The setting.
     pub fn by(&self) -> &Key {
         &self.by
     }
 
-    /// The key of a request. Without a peer address all requests have one [`Key::ClientIp`].
+    /// The key of a request. Without a peer address, all requests have the same [`Key::ClientIp`].
     pub fn of(&self, ctx: &Exchange, headers: &HeaderMap) -> u128 {
+        if matches!(self.by, Key::Global) {
+            return 0;
+        }
+        self.hashed(ctx, headers, |kind, namespace, value| {
+            let mut hasher = self.seed.build_hasher();
+            (kind, namespace).hash(&mut hasher);
+            hasher.write(value);
+            let high = hasher.finish();
+            // Like the 128-bit variant of SipHash: continues with the same state, which is twice as wide.
+            hasher.write_u8(0xee);
+            u128::from(high) << 64 | u128::from(hasher.finish())
+        })
+    }
+
+    /// The key of a request for the limit with this name. It is the same in every process and release. Clients can
+    /// compute it, so a map of these keys must not use [`Bits`].
+    pub fn shared(&self, limit: &str, ctx: &Exchange, headers: &HeaderMap) -> u128 {
+        self.hashed(ctx, headers, |kind, namespace, value| {
+            let mut hasher = Sha256::new();
+            // No text contains the byte 0xff.
+            for part in [
+                limit.as_bytes(),
+                &[0xff, kind],
+                namespace.as_bytes(),
+                &[0xff],
+                value,
+            ] {
+                hasher.update(part);
+            }
+            let digest = hasher.finalize();
+            digest
+                .iter()
+                .take(16)
+                .fold(0, |key: u128, byte| key << 8 | u128::from(*byte))
+        })
+    }
+
+    /// Calls `hash` with a kind, a namespace and a value. The kind separates an address from a header value with the
+    /// same bytes. Names of consumers and routes are unique only within a namespace.
+    fn hashed(
+        &self,
+        ctx: &Exchange,
+        headers: &HeaderMap,
+        hash: impl Fn(u8, &str, &[u8]) -> u128,
+    ) -> u128 {
+        let by_address = || hash(0, "", &network(ctx).to_be_bytes());
+        let namespace = || ctx.route().map_or("", |route| &*route.namespace);
         match &self.by {
-            Key::ClientIp => self.ip(ctx),
-            // An anonymous one is whoever shows nothing. Names are unique in a namespace alone.
+            Key::ClientIp => by_address(),
+            // An anonymous consumer stands for any client.
             Key::Consumer => match ctx.proven() {
-                Some(identity) => {
-                    let namespace = ctx.route().map(|route| &*route.namespace);
-                    self.hash(1, &(namespace, &*identity.name))
-                }
-                None => self.ip(ctx),
+                Some(identity) => hash(1, namespace(), identity.name.as_bytes()),
+                None => by_address(),
             },
             Key::Header(name) => match headers.get(name) {
-                Some(value) => self.hash(2, value.as_bytes()),
-                None => self.ip(ctx),
+                Some(value) => hash(2, "", value.as_bytes()),
+                None => by_address(),
             },
-            // Names of routes are unique in a namespace alone.
-            Key::Route => match ctx.route() {
-                Some(route) => self.hash(3, &(&*route.namespace, &*route.name)),
-                None => 0,
-            },
-            Key::Global => 0,
+            Key::Route => {
+                let name = ctx.route().map_or("", |route| &*route.name);
+                hash(3, namespace(), name.as_bytes())
+            }
+            Key::Global => hash(4, "", &[]),
         }
-    }
-
-    fn ip(&self, ctx: &Exchange) -> u128 {
-        let ip = match ctx.client_ip().map(|ip| ip.to_canonical()) {
-            Some(IpAddr::V4(ip)) => u64::from(ip.to_bits()),
-            // No global IPv6 network begins with 32 zero bits, so this meets no IPv4 address.
-            Some(IpAddr::V6(ip)) => (ip.to_bits() >> 64) as u64,
-            None => u64::MAX,
-        };
-        self.hash(0, &ip)
-    }
-
-    /// `kind` keeps an address and a header value of the same bytes apart.
-    fn hash<T: Hash + ?Sized>(&self, kind: u8, value: &T) -> u128 {
-        let mut hasher = self.seed.build_hasher();
-        kind.hash(&mut hasher);
-        value.hash(&mut hasher);
-        let high = hasher.finish();
-        // As SipHash of 128 bits does: the same state, which is twice as wide, goes on.
-        hasher.write_u8(0xee);
-        u128::from(high) << 64 | u128::from(hasher.finish())
     }
 }
 
-/// Hashes what is a [`Keys`] key already: takes 64 of its bits.
+/// The IPv4 address or the IPv6 network of the client.
+fn network(ctx: &Exchange) -> u64 {
+    match ctx.client_ip().map(|ip| ip.to_canonical()) {
+        Some(IpAddr::V4(ip)) => u64::from(ip.to_bits()),
+        // No global IPv6 network starts with 32 zero bits, so it cannot collide with an IPv4 address.
+        Some(IpAddr::V6(ip)) => (ip.to_bits() >> 64) as u64,
+        None => u64::MAX,
+    }
+}
+
+/// A hasher for [`Keys`] keys. These are hashes already, so it takes 64 of their bits.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bits(u64);
 
@@ -219,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_keys_and_back() {
+    fn parses_and_prints_keys() {
         for text in ["client_ip", "consumer", "header:x-key", "route", "global"] {
             assert_eq!(text.parse::<Key>().unwrap().to_string(), text);
         }
@@ -230,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn one_ipv6_network_is_one_client() {
+    fn groups_ipv6_clients_by_network() {
         let keys = Keys::new(Key::ClientIp);
         let of = |ip| keys.of(&from(ip), &HeaderMap::new());
         assert_eq!(of("2001:db8::1"), of("2001:db8::2"));
@@ -240,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_consumer_counts_by_its_address() {
+    fn groups_requests_without_a_consumer_by_address() {
         let keys = Keys::new(Key::Consumer);
         let of = |ip, name: Option<&str>| {
             let ctx = from(ip);
@@ -258,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn consumers_of_different_namespaces_are_not_one() {
+    fn separates_consumers_of_different_namespaces() {
         let keys = Keys::new(Key::Consumer);
         let of = |namespace: &str| {
             let (ctx, mut ann) = (from("10.0.0.1"), Identity::default());

@@ -1,16 +1,17 @@
-//! What a request meets in DGate: the words, the pipeline, the layers, the hooks and the upstream client.
+//! The core of DGate: pipelines, layers, hooks and the upstream client.
 //!
-//! Native plugins depend on this package alone; `dgate` re-exports it whole. The files stand on floors, and
-//! `use` points only down:
+//! Native plugins depend on this crate only, and `dgate` re-exports all of it. Modules use only modules on the same floor
+//! or below:
 //!
-//! | floor | modules | subject |
+//! | Floor | Modules | Subject |
 //! | --- | --- | --- |
-//! | 0 | [`batch`] [`mod@body`] [`consumer`] [`error`] [`exchange`] [`key`] [`metrics`] [`target`] [`units`] | the words of a request |
-//! | 1 | [`authenticate`] [`pipeline`] [`reply`] | who may come in; the boxed stack; errors become answers |
-//! | 2 | [`layer`] | traffic layers, one a file |
-//! | 3 | [`hook`] [`mod@plugin`] [`registry`] [`transform`] | the five hooks |
-//! | 4 | [`upstream`] | the client side: pools, balancing, retries around them |
+//! | 0 | [`alive`] [`batch`] [`mod@body`] [`consumer`] [`error`] [`exchange`] [`key`] [`metrics`] [`pem`] [`quota`] [`target`] [`units`] | basic types |
+//! | 1 | [`authenticate`] [`password`] [`pipeline`] [`reply`] | authentication, boxed stacks, error responses |
+//! | 2 | [`layer`] | traffic layers, one per file |
+//! | 3 | [`hook`] [`mod@plugin`] [`registry`] [`transform`] | the five hooks and native plugins |
+//! | 4 | [`jwt`] [`upstream`] | tokens, endpoints, connections, forwarding |
 
+pub mod alive;
 pub mod batch;
 pub mod body;
 pub mod consumer;
@@ -18,10 +19,15 @@ pub mod error;
 pub mod exchange;
 pub mod key;
 pub mod metrics;
+#[cfg(feature = "tls")]
+pub mod pem;
+pub mod quota;
 pub mod target;
 pub mod units;
 
 pub mod authenticate;
+#[cfg(feature = "password")]
+pub mod password;
 pub mod pipeline;
 pub mod reply;
 
@@ -32,6 +38,8 @@ pub mod plugin;
 pub mod registry;
 pub mod transform;
 
+#[cfg(feature = "jwt")]
+pub mod jwt;
 pub mod upstream;
 
 pub use body::{Body, BoxError, BoxFuture, Request, Response};

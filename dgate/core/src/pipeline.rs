@@ -1,8 +1,8 @@
-//! A boxed chain of layers: floor 1.
+//! A boxed stack of layers. Floor 1.
 //!
-//! A [`Pipeline`] is one `Arc`: cloning it per request costs one count, however deep it is. tower's
-//! `BoxCloneSyncService` clones every layer below it for each request, which is quadratic in the depth.
-//! A pipeline is always ready: readiness does not pass a boxed seam, so layers decide in `call`.
+//! A [`Pipeline`] is one `Arc`, so cloning it for a request costs one reference count, whatever its depth. tower's
+//! `BoxCloneSyncService` clones every layer below it for each request, which makes the cost quadratic in the depth. A
+//! pipeline is always ready. Readiness does not pass through the box, so layers decide in `call`.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Pipeline};
@@ -16,37 +16,49 @@
 //! # }
 //! ```
 
+pub(crate) mod end;
+
 use crate::body::{BoxError, BoxFuture, Request, Response, boxed};
 use crate::exchange::Exchange;
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
 use std::any::Any;
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// What a [`Pipeline`] holds: something that answers requests through `&self`.
+/// The content of a [`Pipeline`]: answers requests through `&self`.
 ///
-/// Implement it to save the box of the [`Service`] path; most code gives a `Service` to [`Pipeline::new`].
+/// Implement it to save the box that a [`Service`] needs. Most code passes a `Service` to [`Pipeline::new`]. An
+/// `Answer` at the end of a stack needs [`Pipeline::end`] for the request handlers of modules.
 pub trait Answer: Send + Sync + 'static {
     /// Answers one request.
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>>;
 
-    /// Answers a request whose exchange comes beside it. What has no use for the request's extensions takes it
-    /// from there, and saves putting it in.
+    /// Answers a request whose exchange is passed separately. Implementations that do not need the request's extensions
+    /// save the cost of inserting it there.
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         ctx.attach(&mut req);
         self.answer(req)
     }
 }
 
-/// A boxed service: `Clone + Send + Sync`, always ready, takes any request body.
+/// A boxed service: `Clone + Send + Sync`, always ready, for any request body.
 #[derive(Clone)]
-pub struct Pipeline(Arc<dyn Answer>);
+pub struct Pipeline {
+    answer: Arc<dyn Answer>,
+    _marker: end::Marker,
+}
 
-/// The services that fit into a pipeline; implemented for all that do, never by hand.
+/// The services that fit into a pipeline. Implemented automatically.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` does not fit into a DGate pipeline",
+    note = "it must be a tower `Service<dgate::Request>` that is `Clone + Send + Sync`, with a response that implements `IntoResponse`",
+    note = "wrap `axum::middleware::from_fn`, and other layers whose inner service must not fail, in `dgate::layer::axum(…)`"
+)]
 pub trait Inner:
     Service<Request, Response = Self::Res, Error = Self::Err, Future = Self::Fut>
     + Clone
@@ -62,6 +74,7 @@ pub trait Inner:
     type Fut: Future<Output = Result<Self::Res, Self::Err>> + Send;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S> Inner for S
 where
     S: Service<Request> + Clone + Send + Sync + 'static,
@@ -75,17 +88,37 @@ where
 }
 
 impl Pipeline {
-    /// Boxes a service; one that is a pipeline already stays what it is.
+    /// Boxes a service. A pipeline stays as it is.
+    ///
+    /// The service is the end of its stack, unless it contains a pipeline or an upstream. The `request_handler` of a
+    /// module answers instead of the end.
     pub fn new<S: Inner>(service: S) -> Self {
+        let role = if end::is_end(&service) {
+            Role::End
+        } else {
+            Role::Stack
+        };
+        Self::boxed(service, role)
+    }
+
+    /// Boxes a service as the end of its stack, even if it contains a pipeline or an upstream.
+    pub fn end<S: Inner>(service: S) -> Self {
+        Self::of(Boxed::new(service, Role::End))
+    }
+
+    fn boxed<S: Inner>(service: S, role: Role) -> Self {
         match (&service as &dyn Any).downcast_ref::<Self>() {
             Some(boxed) => boxed.clone(),
-            None => Self(Arc::new(Boxed(service))),
+            None => Self::of(Boxed::new(service, role)),
         }
     }
 
-    /// Wraps something that boxes its own future.
+    /// Wraps a type that boxes its own future.
     pub fn of(answer: impl Answer) -> Self {
-        Self(Arc::new(answer))
+        Self {
+            answer: Arc::new(answer),
+            _marker: end::Marker,
+        }
     }
 
     /// A pipeline that ends in a function of the exchange.
@@ -102,7 +135,11 @@ impl Pipeline {
             Fut: Future + Send + 'static,
             Fut::Output: IntoResponse,
         {
-            fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+            fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+                let mut req = match end::intercept(req) {
+                    ControlFlow::Break(answer) => return answer,
+                    ControlFlow::Continue(req) => req,
+                };
                 let answer = (self.0)(Exchange::ensure(&mut req));
                 Box::pin(async move { Ok(answer.await.into_response()) })
             }
@@ -110,28 +147,28 @@ impl Pipeline {
         Self::of(Handler(handler))
     }
 
-    /// Starts a stack: the first layer written is the outermost.
+    /// Starts a stack. The first layer added is the outermost.
     pub fn builder() -> PipelineBuilder {
         PipelineBuilder { layers: Vec::new() }
     }
 
-    /// Puts one more layer around this pipeline.
+    /// Adds a layer around this pipeline.
     pub fn layer<L>(self, layer: L) -> Self
     where
         L: Layer<Pipeline>,
         L::Service: Inner,
     {
-        Self::new(layer.layer(self))
+        Self::boxed(layer.layer(self), Role::Layer)
     }
 
-    /// Answers one request; the same as [`Service::call`] without `&mut`.
+    /// Answers a request, like [`Service::call`] but without `&mut`.
     pub fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.0.answer(req)
+        self.answer.answer(req)
     }
 
-    /// Answers one request that has not yet got its exchange.
+    /// Answers a request to which its exchange is not attached yet.
     pub fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        self.0.answer_in(ctx, req)
+        self.answer.answer_in(ctx, req)
     }
 }
 
@@ -149,7 +186,7 @@ where
     }
 
     fn call(&mut self, req: http::Request<B>) -> Self::Future {
-        self.0.answer(req.map(boxed))
+        self.answer.answer(req.map(boxed))
     }
 }
 
@@ -159,13 +196,48 @@ impl std::fmt::Debug for Pipeline {
     }
 }
 
-struct Boxed<S>(S);
+/// The place of a service in its stack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// The service of a layer around a pipeline.
+    Layer,
+    /// A service that contains its own end.
+    Stack,
+    End,
+}
+
+struct Boxed<S> {
+    service: S,
+    role: Role,
+    axum_handler: bool,
+}
+
+impl<S> Boxed<S> {
+    fn new(service: S, role: Role) -> Self {
+        let axum_handler = role != Role::Layer && end::is_axum_handler::<S>();
+        Self {
+            service,
+            role,
+            axum_handler,
+        }
+    }
+}
 
 impl<S: Inner> Answer for Boxed<S> {
-    fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let mut service = self.0.clone();
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        if self.role == Role::End {
+            req = match end::intercept(req) {
+                ControlFlow::Break(answer) => return answer,
+                ControlFlow::Continue(req) => req,
+            };
+        }
+        if self.role != Role::Layer {
+            end::offer_upgrade(&mut req);
+        }
+        end::prepare(&mut req, self.axum_handler);
+        let mut service = self.service.clone();
         Box::pin(async move {
-            // The instance that was ready is the one that is called (STYLE 10).
+            // Calls the instance that was polled for readiness, as tower requires.
             std::future::poll_fn(|cx| {
                 Poll::Ready(ready!(service.poll_ready(cx)).map_err(Into::into))
             })
@@ -178,14 +250,14 @@ impl<S: Inner> Answer for Boxed<S> {
     }
 }
 
-/// Collects layers, outermost first; [`PipelineBuilder::service`] closes the stack.
+/// Collects layers, outermost first. [`PipelineBuilder::service`] completes the stack.
 #[must_use = "a builder does nothing until `.service(…)`"]
 pub struct PipelineBuilder {
     layers: Vec<PipelineLayer>,
 }
 
 impl PipelineBuilder {
-    /// Adds a layer inside those already written.
+    /// Adds a layer inside those added before.
     pub fn layer<L>(mut self, layer: L) -> Self
     where
         L: Layer<Pipeline> + Send + Sync + 'static,
@@ -195,7 +267,7 @@ impl PipelineBuilder {
         self
     }
 
-    /// Puts the layers around the innermost service.
+    /// Completes the stack with the innermost service.
     pub fn service<S: Inner>(self, service: S) -> Pipeline {
         self.layers
             .iter()
@@ -204,7 +276,7 @@ impl PipelineBuilder {
     }
 }
 
-/// A layer over pipelines, with its type erased: what a plugin returns and a route compiler stacks.
+/// A type-erased layer over pipelines. Plugins return it, and the route compiler stacks it.
 #[derive(Clone)]
 pub struct PipelineLayer(Arc<dyn Fn(Pipeline) -> Pipeline + Send + Sync>);
 
@@ -215,7 +287,9 @@ impl PipelineLayer {
         L: Layer<Pipeline> + Send + Sync + 'static,
         L::Service: Inner,
     {
-        Self(Arc::new(move |inner| Pipeline::new(layer.layer(inner))))
+        Self(Arc::new(move |inner| {
+            Pipeline::boxed(layer.layer(inner), Role::Layer)
+        }))
     }
 }
 

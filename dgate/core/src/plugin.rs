@@ -1,5 +1,5 @@
-//! Native plugins: floor 3. A plugin is a type with a name, a typed configuration and some of the five
-//! hooks, written as plain `async fn`s under `#[dgate::plugin]`.
+//! Native plugins. Floor 3. A plugin is a type with a name, a typed configuration and some of the five hooks, written
+//! as `async fn`s in an `impl` with `#[dgate::plugin]`.
 //!
 //! ```
 //! use dgate_core::{BoxError, Exchange, Flow, Plugin, Request, Setup, plugin};
@@ -43,31 +43,33 @@ use std::future::Future;
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// A native plugin. Put `#[dgate::plugin]` over the `impl`: it fills [`Plugin::HOOKS`] from the methods
-/// that are there.
+/// A native plugin. Put `#[dgate::plugin]` on the `impl`: it sets [`Plugin::HOOKS`] from the methods.
 pub trait Plugin: Sized + Send + Sync + 'static {
-    /// The name in configurations: lower case with dashes.
+    /// The name in configurations, in lower case with dashes.
     const NAME: &'static str;
-    /// The hooks it implements; written by `#[dgate::plugin]`.
+    /// The implemented hooks. Set by `#[dgate::plugin]`.
     const HOOKS: HookSet;
-    /// Whether it looks for consumers: then [`RouteInfo::consumers`](crate::exchange::RouteInfo::consumers) has
-    /// those of its namespace.
+    /// Whether the plugin needs the consumers of its namespace in
+    /// [`RouteInfo::consumers`](crate::exchange::RouteInfo::consumers).
     const CONSUMERS: bool = false;
-    /// Its configuration. `#[serde(deny_unknown_fields)]` belongs on it; its field docs are the manual.
+    /// Whether only one such plugin decides about a request. It runs before all other plugins, wherever it is listed.
+    /// If several apply, only the one in the most specific place runs (route, service, namespace, global).
+    const DECIDES_ALONE: bool = false;
+    /// The type of its configuration. Add `#[serde(deny_unknown_fields)]`. The documentation of the fields appears in
+    /// the manual. `()` takes no configuration.
     type Config: DeserializeOwned + JsonSchema;
 
-    /// Makes the plugin for one place in the configuration. An error refuses the whole change; a [`FieldError`]
-    /// says at which field.
+    /// Creates the plugin for one place in the configuration. An error rejects the whole change. A [`FieldError`] names
+    /// the field.
     fn new(config: Self::Config, setup: &Setup) -> Result<Self, BoxError>;
 
-    /// The consumer that it counts on by name: a configuration without it is refused.
+    /// The name of a consumer that the plugin needs. A configuration without this consumer is rejected.
     fn consumer(&self) -> Option<&str> {
         None
     }
 
-    /// Lets a request through, changed or not, or refuses it: `request_modifier` for what need not wait. It makes no
-    /// future, and so costs a call. A plugin that has both is asked by the hook only where this one says
-    /// [`Guard::Undecided`].
+    /// Passes or rejects a request without waiting, and may change it. It needs no future, so it costs one call. If a
+    /// plugin also has `request_modifier`, that hook runs only for requests that are [`Guard::Undecided`].
     fn guard(&self, _ctx: &Exchange, _req: &mut Request) -> Flow<Guard> {
         Ok(Guard::Undecided)
     }
@@ -114,20 +116,23 @@ pub trait Plugin: Sized + Send + Sync + 'static {
         std::future::ready(Err(err))
     }
 
-    /// A tower layer of the plugin's own, outside its hooks: for what wraps a call as a whole.
+    /// A tower layer around the hooks, for plugins that wrap a call as a whole.
     fn layer(&self) -> Option<PipelineLayer> {
         None
     }
 }
 
-/// Where a plugin is being set up.
+/// The place of a plugin in the configuration.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
-    /// The namespace; empty for a global plugin.
+    /// The namespace. Empty for a global plugin.
     pub namespace: String,
-    /// The route or service whose plugin it is, as `route/name`; empty for a namespace's or a global one.
+    /// The route or service that lists the plugin, as `route/name`. Empty for plugins of a namespace and for global
+    /// ones.
     pub place: String,
+    /// The token buckets that the nodes of a cluster share.
+    pub quota: crate::quota::Quota,
 }
 
 impl Setup {
@@ -136,17 +141,18 @@ impl Setup {
         Self {
             namespace: namespace.into(),
             place: place.into(),
+            ..Self::default()
         }
     }
 }
 
-/// What is wrong with one field of a configuration, said by [`Plugin::new`]: for what a schema cannot say.
+/// An error in one field of a configuration, returned by [`Plugin::new`] for rules that a JSON Schema cannot express.
 ///
 /// ```
 /// use dgate_core::FieldError;
-/// let error = FieldError::new("/allow/0", "`10.0.0.0/99` is no network");
+/// let error = FieldError::new("/allow/0", "invalid network `10.0.0.0/99`");
 /// assert_eq!(error.pointer(), "/allow/0");
-/// assert_eq!(error.to_string(), "`10.0.0.0/99` is no network");
+/// assert_eq!(error.to_string(), "invalid network `10.0.0.0/99`");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
@@ -156,7 +162,7 @@ pub struct FieldError {
 }
 
 impl FieldError {
-    /// An error at a JSON pointer (RFC 6901) inside the plugin's configuration: `/field`, `/list/0`.
+    /// An error at a JSON pointer (RFC 6901) in the plugin's configuration: `/field`, `/list/0`.
     pub fn new(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self {
             pointer: pointer.into(),
@@ -164,13 +170,13 @@ impl FieldError {
         }
     }
 
-    /// Where it is.
+    /// The JSON pointer.
     pub fn pointer(&self) -> &str {
         &self.pointer
     }
 }
 
-/// A plugin as hooks.
+/// Implements [`Hooks`] for a plugin.
 pub(crate) struct PluginHooks<P>(pub(crate) P);
 
 #[async_trait]
@@ -190,8 +196,8 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
         self.0.request_handler(ctx, req).await
     }
-    // These two as `#[async_trait]` would have them, but without its second future around that of the plugin, into which
-    // a request or response is moved once more.
+    // These two are written as `#[async_trait]` would expand them, but without its second future around the plugin's
+    // own. That would move the request or response once more.
     fn request_modifier<'s, 'c, 'f>(
         &'s self,
         ctx: &'c Exchange,
@@ -221,19 +227,19 @@ impl<P: Plugin> Hooks for PluginHooks<P> {
     }
 }
 
-/// A plugin made ready for one place: its hooks, and its own layer.
+/// A plugin for one place in the configuration: its hooks and its own layer.
 #[derive(Clone)]
 pub struct Plugged {
     /// The hooks.
     pub hooks: Arc<dyn Hooks>,
-    /// The layer of its own.
+    /// The plugin's own layer.
     pub layer: Option<PipelineLayer>,
-    /// The consumer that it counts on by name.
+    /// The name of a consumer that the plugin needs.
     pub consumer: Option<Arc<str>>,
 }
 
 impl Plugged {
-    /// Makes a plugin ready.
+    /// Wraps a plugin.
     pub fn new<P: Plugin>(plugin: P) -> Self {
         let layer = plugin.layer();
         let consumer = plugin.consumer().map(Into::into);
@@ -245,7 +251,7 @@ impl Plugged {
     }
 }
 
-/// All of it around a pipeline: its own layer outside of its hooks.
+/// Adds the plugin to a pipeline. Its own layer is outside its hooks.
 impl Layer<Pipeline> for Plugged {
     type Service = Pipeline;
     fn layer(&self, inner: Pipeline) -> Pipeline {

@@ -1,9 +1,14 @@
-//! The plugins a gateway knows, by name: floor 3. Registration is visible code; nothing registers itself.
+//! The available plugins by name. Floor 3. Programs register plugins explicitly.
+
+mod factory;
+
+pub use factory::{Awaited, Factory, Immediate, Mode};
 
 use crate::body::BoxError;
 use crate::hook::HookSet;
 use crate::plugin::{Plugged, Plugin, Setup};
 use serde_json::Value;
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
@@ -26,40 +31,78 @@ use std::sync::{Arc, LazyLock};
 #[derive(Clone, Default)]
 pub struct Registry(BTreeMap<&'static str, Arc<Entry>>);
 
-/// One plugin as a registry knows it.
+/// A registered plugin.
 pub struct Entry {
     name: &'static str,
     hooks: HookSet,
     consumers: bool,
-    /// Made when a configuration is read: of most plugins there is none.
+    decides_alone: bool,
+    /// Created on first use, because most plugins are never configured.
     schema: LazyLock<Value>,
-    make: fn(Value, &Setup) -> Result<Plugged, BoxError>,
+    make: Box<Make>,
+}
+
+// Programs may rely on these traits, which a boxed function would remove.
+impl std::panic::UnwindSafe for Entry {}
+impl std::panic::RefUnwindSafe for Entry {}
+
+type Make = dyn Fn(Value, &Setup) -> Result<Plugged, BoxError> + Send + Sync;
+
+fn has_no_config<P: Plugin>() -> bool {
+    TypeId::of::<P::Config>() == TypeId::of::<()>()
+}
+
+fn schema<P: Plugin>() -> Value {
+    match has_no_config::<P>() {
+        true => {
+            serde_json::json!({"type": ["object", "null"], "properties": {}, "additionalProperties": false})
+        }
+        false => schemars::schema_for!(P::Config).to_value(),
+    }
+}
+
+fn parse<P: Plugin>(config: Value) -> serde_json::Result<P::Config> {
+    serde_json::from_value(match config {
+        Value::Object(fields) if fields.is_empty() && has_no_config::<P>() => Value::Null,
+        config => config,
+    })
 }
 
 impl Registry {
-    /// Adds a plugin under its name; a later one of the same name replaces it.
+    /// Adds a plugin under its name. It replaces an earlier one with the same name.
     pub fn add<P: Plugin>(&mut self) -> &mut Self {
-        let schema = LazyLock::new((|| schemars::schema_for!(P::Config).to_value()) as fn() -> _);
-        let make = |config, setup: &Setup| {
-            Ok(Plugged::new(P::new(
-                serde_json::from_value(config)?,
+        self.insert::<P>(Box::new(|config, setup| {
+            Ok(Plugged::new(P::new(parse::<P>(config)?, setup)?))
+        }))
+    }
+
+    /// Like [`Self::add`], but `factory` creates the plugin instead of [`Plugin::new`].
+    pub fn add_with<P: Plugin, M: Mode>(&mut self, factory: impl Factory<P, M>) -> &mut Self {
+        self.insert::<P>(Box::new(move |config, setup| {
+            Ok(Plugged::new(Factory::<P, M>::create(
+                &factory,
+                parse::<P>(config)?,
                 setup,
             )?))
-        };
+        }))
+    }
+
+    fn insert<P: Plugin>(&mut self, make: Box<Make>) -> &mut Self {
         self.0.insert(
             P::NAME,
             Arc::new(Entry {
                 name: P::NAME,
                 hooks: P::HOOKS,
                 consumers: P::CONSUMERS,
-                schema,
+                decides_alone: P::DECIDES_ALONE,
+                schema: LazyLock::new(schema::<P> as fn() -> Value),
                 make,
             }),
         );
         self
     }
 
-    /// One by name.
+    /// Finds a plugin by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Entry>> {
         self.0.get(name)
     }
@@ -75,19 +118,23 @@ impl Entry {
     pub fn name(&self) -> &'static str {
         self.name
     }
-    /// The hooks it has.
+    /// The hooks that it implements.
     pub fn hooks(&self) -> HookSet {
         self.hooks
     }
-    /// Whether it looks for consumers.
+    /// Whether it needs the consumers of its namespace.
     pub fn consumers(&self) -> bool {
         self.consumers
+    }
+    /// Whether it [decides alone](Plugin::DECIDES_ALONE).
+    pub fn decides_alone(&self) -> bool {
+        self.decides_alone
     }
     /// The JSON Schema of its configuration.
     pub fn schema(&self) -> &Value {
         &self.schema
     }
-    /// Makes it ready for one place.
+    /// Creates the plugin for one place in the configuration.
     pub fn plug(&self, config: Value, setup: &Setup) -> Result<Plugged, BoxError> {
         (self.make)(config, setup)
     }

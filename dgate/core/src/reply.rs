@@ -1,7 +1,12 @@
-//! Errors become answers, here and nowhere else: floor 1.
+//! Turns errors into responses. Floor 1. No other module does this.
 //!
-//! The answer is an RFC 9457 problem document: `type` (`urn:dgate:error:<code>`), `title`, `status`,
-//! `detail`, `code`, `request_id`. It never holds a cause or an address, unless [`problem_exposed`] is asked to.
+//! The response is a problem document (RFC 9457) with `type` (`urn:dgate:error:<code>`), `title`, `status`, `detail`,
+//! `code` and `request_id`. It contains no causes or addresses, except with [`problem_exposed`].
+
+mod early;
+
+pub use early::respond_early;
+pub(crate) use early::{is_early, take_error};
 
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind};
@@ -18,7 +23,7 @@ use tower_service::Service;
 /// The media type of problem documents.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
-/// The text of a problem document. `request_id` may be empty: then it is left out.
+/// The text of a problem document. An empty `request_id` is omitted.
 pub fn problem_json(
     status: StatusCode,
     code: &str,
@@ -39,17 +44,20 @@ pub fn problem_json(
     document.to_string().into()
 }
 
-/// The answer to an error.
+/// The response for an error.
 pub fn problem(error: &Error, request_id: &str) -> Response {
-    problem_saying(error, error.detail(), request_id)
+    problem_saying(error, error.public_detail(), request_id)
 }
 
-/// The answer to an error during development: of one that a module caused it also tells the cause.
+/// The response for an error during development. For errors of modules, it includes the cause.
 pub fn problem_exposed(error: &Error, request_id: &str) -> Response {
     match (error.kind(), error.cause_text()) {
         (ErrorKind::Module | ErrorKind::ModuleLimit, Some(cause)) => {
             let detail = format!("{}: {cause}", error.detail());
             problem_saying(error, &detail, request_id)
+        }
+        (ErrorKind::Module | ErrorKind::ModuleLimit, None) => {
+            problem_saying(error, error.detail(), request_id)
         }
         _ => problem(error, request_id),
     }
@@ -79,13 +87,13 @@ fn problem_saying(error: &Error, detail: &str, request_id: &str) -> Response {
     response
 }
 
-/// Marks the answer to a request whose body is not read to its end: an HTTP/1.1 connection ends with it, and a
-/// server should say so (RFC 9112 §9.6).
+/// Marks a response to a request whose body is not read completely. An HTTP/1.1 connection then closes after the
+/// response, and the server should announce this (RFC 9112 §9.6).
 #[derive(Clone, Copy, Debug)]
 pub struct BodyRefused;
 
-/// Turns every error of the stack inside into its answer: the outermost layer of a stack that is mounted
-/// where errors must be `Infallible`, such as an axum router. [`crate::layer::TraceLayer`] does it too.
+/// Turns all errors of the inner service into responses. Use it as the outermost layer where errors must be
+/// `Infallible`, such as in an axum router. [`crate::layer::TraceLayer`] includes it.
 ///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, reply::ReplyLayer};
@@ -101,10 +109,12 @@ pub struct BodyRefused;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplyLayer;
 
-impl Layer<Pipeline> for ReplyLayer {
+impl<S: Inner> Layer<S> for ReplyLayer {
     type Service = Reply<Pipeline>;
-    fn layer(&self, inner: Pipeline) -> Reply<Pipeline> {
-        Reply { inner }
+    fn layer(&self, inner: S) -> Reply<Pipeline> {
+        Reply {
+            inner: Pipeline::new(inner),
+        }
     }
 }
 
@@ -120,7 +130,7 @@ impl<S: Inner> Service<Request> for Reply<S> {
     type Future = crate::body::BoxFuture<Result<Response, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // Readiness can fail, an answer cannot: `call` asks for it.
+        // Readiness can fail, but a response cannot, so `call` waits for readiness.
         Poll::Ready(Ok(()))
     }
 
@@ -130,7 +140,7 @@ impl<S: Inner> Service<Request> for Reply<S> {
         Box::pin(async move {
             Ok(answer.await.unwrap_or_else(|error: BoxError| {
                 let error = Error::classify(error);
-                tracing::debug!(exchange.id = ctx.id(), error.kind = error.code(), error.source = error.origin().as_str(), %error, "answered an error");
+                tracing::debug!(exchange.id = ctx.id(), error.kind = error.code(), error.source = error.origin().as_str(), %error, "responded with an error");
                 problem(&error, ctx.id())
             }))
         })

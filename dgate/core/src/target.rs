@@ -1,4 +1,4 @@
-//! Where one attempt goes: floor 0. A hook names a target by URL; a balancer by one of its endpoints.
+//! The destination of one attempt. Floor 0. A hook chooses any URL; the load balancer chooses one of its endpoints.
 
 use http::Uri;
 use http::uri::Scheme;
@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The base URL for one attempt: scheme, authority and a base path, `http` or `https`.
+/// The base URL for one attempt: `http`, `https` or `h2c`, an authority and a base path.
 ///
 /// ```
 /// let target: dgate_core::Target = "http://10.0.0.7:8080/base/".parse().unwrap();
@@ -17,16 +17,28 @@ use std::str::FromStr;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Target {
     https: bool,
+    h2c: bool,
     host: Box<str>,
     port: u16,
     authority: Box<str>,
     base_path: Box<str>,
-    public_only: bool,
+    /// Whether the base path was written with a trailing slash.
+    ends_in_slash: bool,
+    reach: Reach,
     at: Option<IpAddr>,
     or: Alternative,
 }
 
-/// Another way to the same place, which is no part of what makes it this place.
+/// Which addresses are allowed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    Any,
+    /// Neither loopback nor link-local addresses.
+    Elsewhere,
+    Public,
+}
+
+/// A second address of the same host. It does not affect equality and hashing.
 #[derive(Clone, Copy, Default)]
 struct Alternative(Option<IpAddr>);
 
@@ -37,7 +49,7 @@ impl PartialEq for Alternative {
 }
 impl Eq for Alternative {}
 
-// What tells nearly all apart. Every `fetch` of a module looks its target up.
+// These fields distinguish nearly all targets. Every `fetch` of a module looks up its target by this hash.
 impl Hash for Target {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.host.hash(state);
@@ -45,17 +57,24 @@ impl Hash for Target {
     }
 }
 
-/// A URL that is no target.
+/// An invalid upstream URL.
 #[derive(Debug, thiserror::Error)]
-#[error("`{url}` is no upstream URL: {reason}")]
+#[error("invalid upstream URL `{url}`: {reason}")]
 pub struct TargetError {
     url: String,
     reason: &'static str,
 }
 
+impl TargetError {
+    /// The reason, without the URL.
+    pub fn reason(&self) -> &'static str {
+        self.reason
+    }
+}
+
 impl Target {
-    /// The root of a host, out of a URL that was parsed already: `host` as it stands there, the port unless it is
-    /// the scheme's own. `None` for what needs the look of [`str::parse`].
+    /// The root of a host from the parts of a parsed URL. `host` is written as in the URL; `port` is `None` for the
+    /// default port. Returns `None` if the parts have to be checked by [`str::parse`].
     ///
     /// ```
     /// let target = dgate_core::Target::root(false, "[::1]", Some(8080)).unwrap();
@@ -80,25 +99,42 @@ impl Target {
         };
         Some(Self {
             https,
+            h2c: false,
             host: bare.into(),
             port: port.unwrap_or(if https { 443 } else { 80 }),
             authority,
             base_path: Box::default(),
-            public_only: false,
+            ends_in_slash: false,
+            reach: Reach::Any,
             at: None,
             or: Alternative::default(),
         })
     }
-    /// The same, to be reached at public addresses only: not at loopback, link-local, private or other special
-    /// ones (RFC 6890). Checked after its name was looked up. It shares no connection with the unmarked target.
+    /// Restricts the target to public addresses: no loopback, link-local, private or other special-purpose ones (RFC
+    /// 6890). They are checked after the name was resolved. Such a target shares no connections with the unrestricted
+    /// one.
     #[must_use]
     pub fn public_only(self) -> Self {
         Self {
-            public_only: true,
+            reach: Reach::Public,
             ..self
         }
     }
-    /// The same at one address of its name, or at another if it is the first to take a connection.
+    /// Excludes loopback and link-local addresses, at which only this machine and its host respond. Checked in the same
+    /// way as [`public_only`](Self::public_only), which is stricter.
+    #[must_use]
+    pub fn elsewhere_only(self) -> Self {
+        let reach = match self.reach {
+            Reach::Any => Reach::Elsewhere,
+            more => more,
+        };
+        Self { reach, ..self }
+    }
+    /// Whether loopback and link-local addresses are excluded.
+    pub fn is_elsewhere_only(&self) -> bool {
+        self.reach == Reach::Elsewhere
+    }
+    /// The same target at one address of its name, or at another one if that accepts a connection first.
     pub(crate) fn pinned(&self, at: IpAddr, or: Option<IpAddr>) -> Self {
         Self {
             at: Some(at),
@@ -106,18 +142,18 @@ impl Target {
             ..self.clone()
         }
     }
-    /// The addresses that it was pinned to.
+    /// The addresses to which the target is pinned.
     pub(crate) fn addresses(&self) -> Option<(IpAddr, Option<IpAddr>)> {
         Some((self.at?, self.or.0))
     }
-    /// The URL, with the address that it was pinned to: how statistics name it.
+    /// The URL for statistics, with the pinned address if there is one.
     pub(crate) fn label(&self) -> String {
         match self.at {
             Some(at) => format!("{self} ({at})"),
             None => self.to_string(),
         }
     }
-    /// Whether it is `other` or an address of it.
+    /// Whether this is `other`, or one of its addresses.
     pub(crate) fn is_at(&self, other: &Self) -> bool {
         self == other
             || self.at.is_some()
@@ -126,7 +162,7 @@ impl Target {
                     ..self.clone()
                 } == *other
     }
-    /// The same host at another port.
+    /// The same host with a different port.
     pub(crate) fn with_port(self, port: u16) -> Self {
         let host = match self.host.contains(':') {
             true => format!("[{}]", self.host),
@@ -138,29 +174,60 @@ impl Target {
             ..self
         }
     }
-    /// Whether only public addresses will do.
+    /// Whether only public addresses are allowed.
     pub fn is_public_only(&self) -> bool {
-        self.public_only
+        self.reach == Reach::Public
     }
-    /// Whether the connection is TLS.
+    /// Whether the connection uses TLS.
     pub fn https(&self) -> bool {
         self.https
+    }
+    /// Whether the URL asks for HTTP/2 without TLS.
+    pub(crate) fn h2c(&self) -> bool {
+        self.h2c
+    }
+    /// Whether the connection may use HTTP/2, without a setting for the protocol.
+    pub(crate) fn may_use_http2(&self) -> bool {
+        self.https || self.h2c
+    }
+    fn scheme(&self) -> &'static str {
+        match (self.https, self.h2c) {
+            (true, _) => "https",
+            (_, true) => "h2c",
+            _ => "http",
+        }
     }
     /// The host without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
-    /// The port, 80 or 443 when the URL has none.
+    /// Whether the host is an IP address.
+    pub(crate) fn is_address(&self) -> bool {
+        self.host.parse::<IpAddr>().is_ok()
+    }
+    /// The port; 80 or 443 if the URL has none.
     pub fn port(&self) -> u16 {
         self.port
     }
-    /// Host and port as they stand in the URL: the `Host` header of requests to it.
+    /// Host and port as written in the URL. This is the `Host` header of requests.
     pub fn authority(&self) -> &str {
         &self.authority
     }
-    /// The path that is put before every request's path; empty, or starts with `/` and does not end with one.
+    /// Scheme and authority. For logs of URLs that are not configured, because their paths may be secret.
+    pub fn origin(&self) -> String {
+        let scheme = self.scheme();
+        format!("{scheme}://{}", self.authority)
+    }
+    /// The path that is added before the path of every request. Empty, or starts with `/` without a trailing slash.
     pub fn base_path(&self) -> &str {
         &self.base_path
+    }
+    /// The text after the base path if the request's path becomes empty: the trailing slash of the URL, if it has one.
+    pub(crate) fn last_slash(&self) -> &'static str {
+        match self.ends_in_slash || self.base_path.is_empty() {
+            true => "/",
+            false => "",
+        }
     }
 }
 
@@ -173,11 +240,19 @@ impl FromStr for Target {
         };
         let uri: Uri = url
             .parse()
-            .map_err(|_| fail("it does not parse as a URL (RFC 3986)"))?;
+            .map_err(|_| fail("not a valid URL (RFC 3986)"))?;
+        let h2c = uri
+            .scheme_str()
+            .is_some_and(|s| s.eq_ignore_ascii_case("h2c"));
         let https = match uri.scheme() {
+            _ if h2c => false,
             Some(s) if *s == Scheme::HTTP => false,
             Some(s) if *s == Scheme::HTTPS => true,
-            _ => return Err(fail("the scheme must be http:// or https://")),
+            _ => {
+                return Err(fail(
+                    "the scheme must be http:// or https://, or h2c:// for HTTP/2 without TLS",
+                ));
+            }
         };
         let authority = uri.authority().ok_or_else(|| fail("it has no host"))?;
         if authority.as_str().contains('@') {
@@ -193,7 +268,7 @@ impl FromStr for Target {
         if host.is_empty() {
             return Err(fail("it has no host"));
         }
-        // Not `Authority::port`, which takes one that does not parse for none.
+        // Not `Authority::port`, which treats an invalid port like a missing one.
         let rest = authority.as_str().strip_prefix(authority.host());
         let port = match rest.unwrap_or_default().strip_prefix(':') {
             Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => digits.parse().ok(),
@@ -205,18 +280,20 @@ impl FromStr for Target {
             .ok_or_else(|| fail("the port is not between 1 and 65535"))?;
         Ok(Self {
             https,
+            h2c,
             host: host.into(),
             port,
             authority: authority.as_str().into(),
             base_path: uri.path().trim_end_matches('/').into(),
-            public_only: false,
+            ends_in_slash: uri.path().len() > 1 && uri.path().ends_with('/'),
+            reach: Reach::Any,
             at: None,
             or: Alternative::default(),
         })
     }
 }
 
-/// A URL as errors show it: what may be a password is left out, even where it holds a `/` or `?` that it must not.
+/// A URL for error messages, without anything that may be a password, even if that wrongly contains `/` or `?`.
 fn without_userinfo(url: &str) -> String {
     let start = url.find("://").map_or(0, |at| at + 3);
     match url[start..].rfind('@') {
@@ -227,7 +304,7 @@ fn without_userinfo(url: &str) -> String {
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.https { "https" } else { "http" };
+        let scheme = self.scheme();
         write!(f, "{scheme}://{}{}", self.authority, self.base_path)
     }
 }
@@ -243,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_root_of_a_host_is_what_its_url_gives() {
+    fn root_equals_the_parsed_url() {
         for (url, https, host, port) in [
             ("http://127.0.0.1:8080", false, "127.0.0.1", Some(8080)),
             ("https://a-b.example_c", true, "a-b.example_c", None),
@@ -260,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_does_not_parse_is_not_taken_for_none() {
+    fn rejects_invalid_ports() {
         for port in ["0", "70000", "99999", "80x", "abc", "", "+80", "-1"] {
             for host in ["host", "127.0.0.1", "[::1]"] {
                 let url = format!("http://{host}:{port}");

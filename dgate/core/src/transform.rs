@@ -1,5 +1,5 @@
-//! What `request-transform` and `response-transform` are made of: operations on headers and on JSON bodies, for any
-//! plugin. They know no request and no response. Floor 3, beside the plugins, for [`FieldError`].
+//! The operations of `request-transform` and `response-transform` on headers and JSON bodies, for use in any plugin.
+//! They do not depend on requests or responses. Floor 3, beside the plugins, because of [`FieldError`].
 //!
 //! ```
 //! use dgate_core::transform::{HeaderOperations, Operations};
@@ -28,24 +28,24 @@ pub use json::JsonOperations;
 use crate::plugin::FieldError;
 use std::collections::BTreeMap;
 
-/// The five operations as configuration has them, in the order in which they are done. `V` is the type of a value:
-/// text for headers, anything for JSON.
+/// The five configured operations, in the order in which they run. `V` is the type of a value: text for headers, any
+/// JSON for bodies.
 #[derive(Clone, Copy, Debug)]
 pub struct Operations<'c, V> {
-    /// Names that are taken away.
+    /// Names to remove.
     pub remove: &'c [String],
-    /// Names that become other ones; what had that name is gone.
+    /// Names to change. An existing value under the new name is removed.
     pub rename: &'c BTreeMap<String, String>,
-    /// Values for what is there.
+    /// New values for names that exist.
     pub replace: &'c BTreeMap<String, V>,
-    /// Values for what is not there.
+    /// Values for names that do not exist.
     pub add: &'c BTreeMap<String, V>,
-    /// Further values, whether something is there or not.
+    /// Additional values, whether or not the name exists.
     pub append: &'c BTreeMap<String, V>,
 }
 
 impl<'c, V> Operations<'c, V> {
-    /// Every map from names to values with its name in configuration.
+    /// The maps from names to values, each with its name in the configuration.
     fn values(&self) -> [(&'static str, &'c BTreeMap<String, V>); 3] {
         [
             ("replace", self.replace),
@@ -55,7 +55,7 @@ impl<'c, V> Operations<'c, V> {
     }
 }
 
-/// The error of an entry: `/rename/json/~1a`.
+/// An error at an entry: `/rename/json/~1a`.
 pub fn entry_error(
     operation: &str,
     part: &str,

@@ -1,9 +1,8 @@
-//! The units that configuration is written in: [`Duration`], [`Size`], [`Limit`] and [`Statuses`].
+//! The units of configuration values: [`Duration`], [`Size`], [`Limit`] and [`Statuses`].
 //!
-//! Every config struct uses these instead of bare numbers, so that `5s` and `64KiB` mean the same
-//! everywhere. The JSON Schemas carry the `format` keywords [`DURATION_FORMAT`], [`SIZE_FORMAT`] and
-//! [`STATUS_FORMAT`]:
-//! a validator that knows them checks the text by [`FromStr`](std::str::FromStr) and reports it at its place.
+//! Every config struct uses them instead of plain numbers, so that `5s` and `64KiB` mean the same everywhere. The JSON
+//! Schemas contain the `format` keywords [`DURATION_FORMAT`], [`SIZE_FORMAT`] and [`STATUS_FORMAT`]. A validator that
+//! knows them checks the text with [`FromStr`](std::str::FromStr) and reports errors with their positions.
 //!
 //! ```
 //! use dgate_core::units::{Duration, Limit, Size};
@@ -38,12 +37,12 @@ pub const SIZE_FORMAT: &str = "dgate-size";
 /// The `format` keyword of [`Statuses`] in JSON Schemas.
 pub const STATUS_FORMAT: &str = "dgate-statuses";
 
-/// Why a text is no value of its unit. Shows a form that would be right.
+/// A text is not valid for its unit. The message shows a valid example.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnitError(Cow<'static, str>);
 
 impl UnitError {
-    /// What the error of a duration given as a bare number says.
+    /// The error for a duration that is a plain number.
     pub const BARE_DURATION: &'static str = "a duration needs a unit, for example `5s`";
 
     fn new(message: impl Into<Cow<'static, str>>) -> Self {
@@ -59,8 +58,8 @@ impl fmt::Display for UnitError {
 
 impl std::error::Error for UnitError {}
 
-/// `number` (digits, perhaps with decimals) times `factor`. Outer `None`: no number, or no whole
-/// result; inner `None`: too large to count.
+/// `number` (digits, optionally with decimals) times `factor`. The outer `None` means an invalid number or a fractional
+/// result; the inner `None` means that the result is too large.
 fn scaled(number: &str, factor: u128) -> Option<Option<u128>> {
     let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
     let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());
@@ -68,7 +67,7 @@ fn scaled(number: &str, factor: u128) -> Option<Option<u128>> {
         return None;
     }
     let power = 10u128.pow(u32::try_from(decimals.len()).ok()?);
-    // Below 10^18 · 10^18, which 128 bits hold.
+    // Both factors are below 10^18, so the product fits into 128 bits.
     let fraction = decimals.parse::<u128>().ok()? * factor;
     if !fraction.is_multiple_of(power) {
         return None;
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schemas_carry_the_formats() {
+    fn schemas_contain_the_formats() {
         let schema = schemars::schema_for!(Limit<Duration>);
         assert_eq!(
             schema.as_value()["$defs"]["Duration"]["format"],

@@ -1,28 +1,34 @@
-//! Who gets as far as a call: the configuration in force ([`Policy`]), and the two layers around the router
-//! that hold to it, [`allowed`] and within it [`authenticated`].
+//! Access to the Admin API: its current configuration ([`Policy`]) and the two layers around its router. [`allowed`] is
+//! the outer one, [`authenticated`] the inner one.
 
 use super::auth::{Auth, Denied};
 use super::listener::Peer;
 use super::problem::Refusal;
-use super::{Shared, audit};
+use super::{Shared, audit, resources};
 use crate::config::{AdminConfig, ConfigError};
 use crate::gateway::StartError;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use http::StatusCode;
+use dgate_core::body::patient;
+use http::{HeaderMap, HeaderName, StatusCode, header};
 use ipnet::IpNet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// A configuration in force, with what tells who calls.
+/// Timeout for the next part of a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The current configuration with its authentication.
 pub(crate) struct Policy {
     pub(super) config: AdminConfig,
     pub(super) auth: Arc<Auth>,
 }
 
 impl Policy {
-    /// What the one `before` knows, as of passwords that were right, stays as long as `admin.auth` does.
+    /// Creates a policy. If `admin.auth` is unchanged, the authentication of the policy `before` is reused, because it
+    /// caches verified passwords.
     pub(super) fn new(
         config: AdminConfig,
         before: Option<&Self>,
@@ -38,17 +44,18 @@ impl Policy {
     }
 }
 
-/// Refuses peers outside `admin.allow`, and requests that a browser sends for another site: with no
-/// authentication on loopback, a web page could otherwise configure the gateway (DNS rebinding included).
+/// Rejects peers outside `admin.allow`, and requests that a browser sends for another site. Otherwise a web page could
+/// configure the gateway: on loopback without authentication, even by DNS rebinding, or with a password that the
+/// browser has stored.
 pub(super) async fn allowed(
     State(shared): State<Shared>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
-    mut req: Request,
+    req: Request,
     next: Next,
 ) -> Response {
     let policy = shared.policy.load_full();
     let allow: &[IpNet] = &policy.config.allow;
-    // A load balancer asks from anywhere, and learns nothing of the configuration.
+    // Load balancers may have any address, and these endpoints return nothing about the configuration.
     let health = matches!(req.uri().path(), "/healthz" | "/readyz");
     if !health
         && !allow.is_empty()
@@ -63,22 +70,35 @@ pub(super) async fn allowed(
         )
         .into_response();
     }
-    // Where a credential is needed, a web page has none to send: no call takes cookies.
     let open = policy.auth.is_none();
-    if open && (req.headers().contains_key(http::header::ORIGIN) || !host_is_local(&req)) {
-        return Refusal::new(
-            StatusCode::FORBIDDEN,
-            "cross_origin",
-            "the Admin API does not answer web pages: without admin.auth a request has no Origin, and its Host is an IP \
-             address or localhost",
-        )
-        .into_response();
+    let of_page = match open {
+        true => {
+            req.headers().contains_key(header::ORIGIN)
+                || is_of_another_site(req.headers())
+                || !host_is_local(&req)
+        }
+        // A browser adds stored passwords to all requests. Reads are safe, because the page cannot see the response.
+        false => audit::is_write(req.method()) && is_of_another_site(req.headers()),
+    };
+    if of_page {
+        let detail = match open {
+            true => {
+                "the Admin API rejects requests from web pages: without admin.auth, a request must have no Origin, and \
+                 an IP address or localhost as Host"
+            }
+            false => {
+                "the Admin API rejects writes from web pages of other sites: the Origin of the request differs from its \
+                 Host, or its Sec-Fetch-Site names another site"
+            }
+        };
+        return Refusal::new(StatusCode::FORBIDDEN, "cross_origin", detail).into_response();
     }
+    let mut req = req.map(|body| patient(body, Some(BODY_TIMEOUT)));
     DefaultBodyLimit::max(policy.config.max_body.as_usize()).apply(&mut req);
     next.run(req).await
 }
 
-/// Lets in who says who they are, all but `/healthz` and `/readyz`; writes the audit log.
+/// Authenticates all requests except `/healthz` and `/readyz`, and writes the audit log.
 pub(super) async fn authenticated(
     State(shared): State<Shared>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
@@ -103,6 +123,7 @@ pub(super) async fn authenticated(
         method: req.method().clone(),
         path: req.uri().path().to_owned(),
         peer,
+        dry_run: resources::is_dry_run(req.uri()),
         status: None,
         revision: None,
     });
@@ -116,11 +137,29 @@ pub(super) async fn authenticated(
     response
 }
 
-/// Whether the request names this machine: an IP address or `localhost`.
+/// Whether a browser sends the request for a page of another site. Browsers set `Sec-Fetch-Site`, except for plain HTTP
+/// to other machines. Writes always have an `Origin`. Command line tools and programs send neither.
+fn is_of_another_site(headers: &HeaderMap) -> bool {
+    if let Some(site) = headers.get("sec-fetch-site") {
+        // `none` means that the user entered the URL or used a bookmark.
+        return site != "same-origin" && site != "none";
+    }
+    let Some(origin) = headers.get(header::ORIGIN) else {
+        return false;
+    };
+    let host = origin.as_bytes().splitn(2, |b| *b == b'/').nth(1);
+    let host = host.and_then(|rest| rest.strip_prefix(b"/"));
+    // A proxy in front may have replaced `Host`. Pages cannot set `X-Forwarded-Host` without a CORS preflight.
+    let own = [header::HOST, HeaderName::from_static("x-forwarded-host")];
+    let mut own = own.iter().filter_map(|name| headers.get(name));
+    !host.is_some_and(|host| own.any(|own| own.as_bytes().eq_ignore_ascii_case(host)))
+}
+
+/// Whether `Host` is an IP address or `localhost`.
 fn host_is_local(req: &Request) -> bool {
     let Some(host) = req
         .headers()
-        .get(http::header::HOST)
+        .get(header::HOST)
         .and_then(|h| h.to_str().ok())
     else {
         return true;

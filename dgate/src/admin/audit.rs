@@ -1,47 +1,55 @@
-//! The audit log: one event on target `dgate::audit` for each call that may change something, and for
-//! refused authentication, of which a flood is counted and not written out.
+//! The audit log: an event with target `dgate::audit` for each write and each failed authentication. Many failures in a
+//! short time are counted instead.
 
 use super::auth::Author;
 use http::{Method, StatusCode};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Refusals written out in each [`WINDOW`].
+/// Maximum number of logged failures per [`WINDOW`].
 const REFUSALS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// A write call, until its event is written: when it is answered, or when its caller has left.
+/// A write. It is logged when it is dropped, so writes whose client has disconnected are logged too.
 pub(super) struct Write {
     pub(super) author: Author,
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) peer: SocketAddr,
+    /// Whether the request only asks for the changes.
+    pub(super) dry_run: bool,
     pub(super) status: Option<StatusCode>,
     pub(super) revision: Option<u64>,
 }
 
-/// Whether a call may change something.
+/// Whether a request may change something.
 pub(super) fn is_write(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
 impl Drop for Write {
     fn drop(&mut self) {
+        let message = match (self.dry_run, self.status) {
+            (true, _) => "dry run",
+            (_, Some(_)) => "write call",
+            (_, None) => "write call, client disconnected",
+        };
         tracing::info!(
             target: "dgate::audit",
-            // As text, which the log quotes: it is whatever the issuer of a token wrote.
+            // As a string, which the log quotes. The issuer of a token chooses the text.
             who = self.author.0,
             method = %self.method,
             path = self.path,
             status = self.status.map(|s| s.as_u16()),
-            revision = self.revision,
+            // A dry run creates no revision.
+            revision = self.revision.filter(|_| !self.dry_run),
             peer = %self.peer,
-            "{}", if self.status.is_some() { "write call" } else { "write call, its caller left" }
+            "{message}"
         );
     }
 }
 
-/// Refused authentication.
+/// Counts failed authentications.
 #[derive(Default)]
 pub(super) struct Refusals(parking_lot::Mutex<Window>);
 
@@ -53,7 +61,7 @@ struct Window {
 }
 
 impl Refusals {
-    /// Notes one.
+    /// Logs a failure, or counts it.
     pub(super) fn note(&self, peer: SocketAddr, method: &Method, path: &str, reason: &str) {
         let mut window = self.0.lock();
         if window.since.is_none_or(|since| since.elapsed() >= WINDOW) {

@@ -1,5 +1,5 @@
-//! The whole state on its way out: as a bundle without what is sensitive, for whoever may read (`export`), and as
-//! a backup with it, sealed with a passphrase, for whoever may write (`backup`).
+//! Exports the whole state: as a bundle without sensitive fields, for everybody with read access (`export`), and as an
+//! encrypted backup with them, for everybody with write access (`backup`).
 
 use super::Shared;
 use super::problem::Refusal;
@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-/// One backup at a time: each holds all of the state in memory, and 64 MiB for the key.
+/// Allows one backup at a time, because each keeps the whole state in memory, and 64 MiB for the key derivation.
 static TURN: Semaphore = Semaphore::const_new(1);
 
 #[derive(Deserialize)]
@@ -28,6 +28,9 @@ pub(super) struct ExportQuery {
     namespace: Option<String>,
     #[serde(default)]
     format: ExportFormat,
+    /// See [`caught_up`](super::resources::caught_up).
+    #[serde(default, rename = "consistent")]
+    _consistent: bool,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -78,8 +81,8 @@ struct Backup {
 
 /// `POST /api/v1/backup`
 ///
-/// A write, though it changes nothing: so it needs what a write needs, `watch_only` refuses it, the audit log has
-/// it, and no cache keeps it. Who may write could as well apply a module that reads every secret.
+/// This is a write, although it changes nothing. It therefore needs write access, is rejected with `watch_only`, is in
+/// the audit log, and is not cached. A user with write access could also read every secret through a module.
 pub(super) async fn backup(
     State(shared): State<Shared>,
     headers: HeaderMap,
@@ -92,7 +95,7 @@ pub(super) async fn backup(
     };
     let control = shared.gateway.control().clone();
     let seal = move || -> Result<String, Refusal> {
-        // Goes on when the caller has left, and so does its turn.
+        // The backup continues if the client disconnects, so it keeps the permit.
         let _turn = turn;
         let bundle = whole(&control, None, Spec::to_json_with_sensitive)?;
         let plain = Zeroizing::new(bundle.to_string());
@@ -110,7 +113,7 @@ pub(super) async fn backup(
 }
 
 fn busy() -> Response {
-    let detail = "another backup is being made";
+    let detail = "another backup is in progress";
     let refusal = Refusal::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "backup_in_progress",
@@ -122,7 +125,7 @@ fn busy() -> Response {
     response
 }
 
-/// All resources and documents, or those of one namespace, as a bundle.
+/// Creates a bundle of all resources and documents, or those of one namespace.
 fn whole(
     control: &Control,
     namespace: Option<&str>,
@@ -149,7 +152,7 @@ fn whole(
                 &*document.namespace,
                 &*document.collection,
             );
-            // One that came meanwhile, with a collection of its own, is not part of this state.
+            // Skips documents whose collection was created after the state was read.
             if state.get(&collection).is_some() {
                 let spec = Spec::Document(Box::new(document));
                 push(&mut bundle, Kind::Document, written(&spec));

@@ -1,162 +1,153 @@
-//! Where the Admin API takes connections: plain, or with TLS (`admin.tls`), whose handshakes wait for
-//! nobody: a client that is slow at it keeps no other from being accepted.
+//! The listener of the Admin API, with or without TLS (`admin.tls`). Each connection has its own task, which also does
+//! the handshake, so slow clients do not delay others. The number of connections and their idle time are limited,
+//! because anybody can connect, and each connection uses a file descriptor that the proxy may need.
 
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
+use super::rest;
+use crate::server::{Bounds, KEEP_ALIVE};
+use axum::Router;
+use axum::extract::ConnectInfo;
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tower_service::Service;
 
-#[cfg(feature = "tls")]
-use {
-    std::sync::Arc, std::time::Duration, tokio::task::JoinSet, tokio_rustls::TlsAcceptor,
-    tokio_rustls::server::TlsStream,
-};
-
-/// As for the proxy's listeners.
+/// Timeout for the head of a request, also for the next one on the same connection. It is longer than the usual
+/// interval of monitoring systems, so that they can reuse a connection.
+const HEAD: Duration = Duration::from_secs(25);
+/// The same as for the listeners of the proxy.
 #[cfg(feature = "tls")]
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Handshakes at one time; until one ends, further connections wait in the kernel.
-#[cfg(feature = "tls")]
-const MAX_HANDSHAKES: usize = 256;
+/// Maximum number of connections. Further ones wait in the kernel.
+const MAX: usize = 1024;
+/// Maximum number of connections per address, so that one client cannot block the others.
+const MAX_PER_IP: u32 = 256;
+/// Pause after an error such as missing file descriptors or memory.
+const PAUSE: Duration = Duration::from_millis(500);
 
-/// A certificate with its key, or nothing without the feature `tls`.
+/// The TLS configuration.
 #[cfg(feature = "tls")]
 pub(super) type Tls = Arc<rustls::ServerConfig>;
-/// No TLS in this build.
+/// Without the feature `tls`, there is no configuration.
 #[cfg(not(feature = "tls"))]
 pub(super) type Tls = std::convert::Infallible;
 
-/// Handshakes under way; one that fails gives nothing.
-#[cfg(feature = "tls")]
-type Handshakes = JoinSet<Option<(Io, SocketAddr)>>;
-
-/// A listener.
-pub(super) struct Listener {
-    socket: TcpListener,
-    #[cfg(feature = "tls")]
-    tls: Option<(TlsAcceptor, Handshakes)>,
-}
-
-/// Who is at the other end of a connection.
+/// The address of the client.
 #[derive(Clone, Copy)]
 pub(super) struct Peer(pub(super) SocketAddr);
 
-impl Connected<IncomingStream<'_, Listener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Listener>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
-
-impl Listener {
-    pub(super) fn new(socket: TcpListener, tls: Option<Tls>) -> Self {
-        #[cfg(feature = "tls")]
-        return Self {
-            socket,
-            tls: tls.map(|config| {
-                // axum speaks HTTP/1.1 here.
-                let mut config = (*config).clone();
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
-                (TlsAcceptor::from(Arc::new(config)), JoinSet::new())
-            }),
-        };
-        #[cfg(not(feature = "tls"))]
-        {
-            let None = tls;
-            Self { socket }
-        }
-    }
-}
-
-impl axum::serve::Listener for Listener {
-    type Io = Io;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Io, SocketAddr) {
-        #[cfg(feature = "tls")]
-        if let Some((acceptor, handshakes)) = &mut self.tls {
-            loop {
-                tokio::select! {
-                    Some(done) = handshakes.join_next() => {
-                        if let Ok(Some(connection)) = done {
-                            return connection;
-                        }
-                    }
-                    (stream, peer) = axum::serve::Listener::accept(&mut self.socket), if handshakes.len() < MAX_HANDSHAKES => {
-                        let acceptor = acceptor.clone();
-                        handshakes.spawn(async move {
-                            match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
-                                Ok(Ok(stream)) => Some((Io::Tls(Box::new(stream)), peer)),
-                                Ok(Err(error)) => {
-                                    tracing::debug!(%peer, %error, "TLS handshake with the Admin API failed");
-                                    None
-                                }
-                                Err(_) => None,
-                            }
-                        });
-                    }
-                }
-            }
-        }
-        let (stream, peer) = axum::serve::Listener::accept(&mut self.socket).await;
-        (Io::Plain(stream), peer)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-}
-
-/// A connection.
-pub(super) enum Io {
-    Plain(TcpStream),
+/// Serves connections until the future is dropped. Open connections then finish their responses and close.
+pub(super) async fn serve(listener: TcpListener, tls: Option<Tls>, app: Router) {
     #[cfg(feature = "tls")]
-    Tls(Box<TlsStream<TcpStream>>),
+    let tls = tls.map(|config| {
+        let mut config = (*config).clone();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        tokio_rustls::TlsAcceptor::from(Arc::new(config))
+    });
+    let bounds = Arc::new(Bounds::new(Some(MAX), Some(MAX_PER_IP)));
+    // Dropped with this function, which closes kept connections. Their clients then connect to the next process.
+    let (_open, closed) = watch::channel(());
+    loop {
+        bounds.room().await;
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) if is_of_one_connection(&error) => continue,
+            Err(error) => {
+                tracing::warn!(%error, "the Admin API cannot accept connections");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let Some(permit) = bounds.admit(peer.ip().to_canonical()) else {
+            tracing::debug!(%peer, "too many connections to the Admin API from one address");
+            continue;
+        };
+        // Detects clients that have disappeared while they follow the log.
+        let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE);
+        let (tls, app, closed) = (tls.clone(), app.clone(), closed.clone());
+        tokio::spawn(async move {
+            connection(stream, peer, tls, app, closed).await;
+            drop(permit);
+        });
+    }
 }
 
-macro_rules! on_stream {
-    ($self:ident, $stream:ident => $call:expr) => {
-        match $self.get_mut() {
-            Io::Plain(stream) => {
-                let $stream = Pin::new(stream);
-                $call
-            }
-            #[cfg(feature = "tls")]
-            Io::Tls(stream) => {
-                let $stream = Pin::new(&mut **stream);
-                $call
-            }
+#[cfg(feature = "tls")]
+async fn connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: Option<tokio_rustls::TlsAcceptor>,
+    app: Router,
+    closed: watch::Receiver<()>,
+) {
+    let Some(tls) = tls else {
+        return requests(stream, peer, app, closed).await;
+    };
+    match tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await {
+        Ok(Ok(stream)) => requests(stream, peer, app, closed).await,
+        Ok(Err(error)) => {
+            tracing::debug!(%peer, %error, "TLS handshake with the Admin API failed");
+        }
+        Err(_) => {}
+    }
+}
+
+#[cfg(not(feature = "tls"))]
+async fn connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    _: Option<Tls>,
+    app: Router,
+    closed: watch::Receiver<()>,
+) {
+    requests(stream, peer, app, closed).await;
+}
+
+async fn requests<S>(stream: S, peer: SocketAddr, app: Router, mut closed: watch::Receiver<()>)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let service = service_fn(move |mut req: Request<Incoming>| {
+        req.extensions_mut().insert(ConnectInfo(Peer(peer)));
+        let (req, rest) = rest::keep(req);
+        let response = app.clone().call(req);
+        async {
+            let response = response.await;
+            rest.read().await;
+            response
+        }
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut served = std::pin::pin!(served);
+    let result = tokio::select! {
+        result = served.as_mut() => result,
+        _ = closed.changed() => {
+            served.as_mut().graceful_shutdown();
+            served.await
         }
     };
-}
-
-impl AsyncRead for Io {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        on_stream!(self, stream => stream.poll_read(cx, buf))
+    if let Err(error) = result {
+        tracing::trace!(%peer, %error, "a connection to the Admin API failed");
     }
 }
 
-impl AsyncWrite for Io {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        on_stream!(self, stream => stream.poll_write(cx, buf))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        on_stream!(self, stream => stream.poll_flush(cx))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        on_stream!(self, stream => stream.poll_shutdown(cx))
-    }
+/// Whether an error belongs to the accepted connection and not to the listener (accept(2)).
+fn is_of_one_connection(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
+    matches!(
+        error.kind(),
+        ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted
+    )
 }

@@ -1,4 +1,4 @@
-//! `/metrics`: what the `metrics` facade collected, as Prometheus text.
+//! `/metrics`: the metrics of the `metrics` facade in the Prometheus text format.
 
 use super::Shared;
 use axum::extract::State;
@@ -8,20 +8,20 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Seconds: from a cached answer on loopback to the default time limit.
+/// In seconds, from a cached response on loopback to the default timeout.
 const BUCKETS: [f64; 15] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0,
 ];
-/// Histograms keep single samples until they are drained: a second's worth at most.
+/// Histograms keep single samples until this interval ends.
 const UPKEEP: Duration = Duration::from_secs(1);
 
-/// The recorder of this process.
+/// The metrics recorder of the process.
 #[derive(Clone)]
 pub struct Metrics(Option<PrometheusHandle>);
 
 impl Metrics {
-    /// Installs the recorder, once for the process. Where the program has one of its own, that one counts and
-    /// `/metrics` says so.
+    /// Installs the recorder once per process. If the program has already installed another one, that one gets the
+    /// metrics, and `/metrics` only contains a note.
     pub fn install() -> Self {
         static INSTALLED: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
         let handle = INSTALLED.get_or_init(|| {
@@ -48,12 +48,16 @@ pub(super) async fn render(State(shared): State<Shared>) -> impl IntoResponse {
     let text = match &shared.metrics.0 {
         Some(handle) => {
             dgate_core::metrics::publish();
+            #[cfg(feature = "cluster")]
+            if let Some(cluster) = shared.gateway.cluster() {
+                cluster.publish();
+            }
             if let Some(lines) = shared.logs.unwritten() {
                 metrics::counter!("dgate_log_lines_dropped_total").absolute(lines);
             }
             handle.render()
         }
-        None => "# this program has a metrics recorder of its own\n".to_owned(),
+        None => "# this program uses its own metrics recorder\n".to_owned(),
     };
     (
         [(

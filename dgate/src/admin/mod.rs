@@ -1,8 +1,12 @@
-//! The Admin API: floor 9. Everything goes through [`Control`](crate::control::Control); nothing here keeps state.
+//! The Admin API. Floor 12. All changes go through [`Control`](crate::control::Control), and this module stores no
+//! state.
 
 mod access;
 mod audit;
 mod auth;
+#[cfg(feature = "cluster")]
+mod cluster;
+mod credentials;
 mod export;
 mod listener;
 mod logs;
@@ -11,9 +15,13 @@ mod openapi;
 mod problem;
 mod request;
 mod resources;
+mod rest;
 mod revisions;
+mod rollouts;
 mod stats;
 
+#[cfg(feature = "cli")]
+pub(crate) use logs::Line as LogLine;
 #[cfg(feature = "cli")]
 pub use logs::LogLayer;
 pub use logs::LogRing;
@@ -24,16 +32,16 @@ use crate::config::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, ConfigError, Diagnostic, ListenAddr, Span,
 };
 use crate::gateway::{DGate, StartError};
+use crate::server::{Inherited, Listen};
 use access::{Policy, allowed, authenticated};
 use arc_swap::ArcSwap;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use http::{HeaderValue, StatusCode, header};
 use ipnet::IpNet;
-use listener::{Listener, Peer};
 use problem::Refusal;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -43,7 +51,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// An Admin API to open beside a gateway; on loopback only, unless callers must say who they are.
+/// The Admin API of a gateway. Without authentication, it listens on loopback addresses only.
 ///
 /// ```
 /// use dgate::Admin;
@@ -55,35 +63,35 @@ use tokio::task::JoinHandle;
 pub struct Admin {
     address: String,
     config: AdminConfig,
-    logs: LogRing,
-    /// The configuration file, for what is wrong with what it says.
+    logs: Option<LogRing>,
+    /// The configuration file, for errors in its values.
     source: Option<PathBuf>,
 }
 
 impl Admin {
-    /// On this address; `127.0.0.1:0` takes a free port.
+    /// Sets the address. `127.0.0.1:0` selects a free port.
     pub fn on(address: impl Into<String>) -> Self {
         Self {
             address: address.into(),
             config: AdminConfig::default(),
-            logs: LogRing::default(),
+            logs: None,
             source: None,
         }
     }
 
-    /// Answers only who brings this key, as a bearer token or in `X-DGate-Key`; of 16 characters or more.
+    /// Requires this key, as a bearer token or in `X-DGate-Key`. It has at least 16 characters.
     pub fn token(self, key: impl Into<String>) -> Self {
         let keys = vec![AdminKey::new("admin", key)];
         self.auth(AdminAuth::Key { keys })
     }
 
-    /// Answers only who says who they are, in this way.
+    /// Sets the authentication method.
     pub fn auth(mut self, auth: AdminAuth) -> Self {
         self.config.auth = auth;
         self
     }
 
-    /// Speaks HTTPS, with a certificate chain and its key from PEM files.
+    /// Serves HTTPS, with a certificate chain and its key from PEM files.
     pub fn tls(mut self, cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Self {
         self.config.tls = Some(AdminTlsConfig {
             cert_file: cert_file.into(),
@@ -92,31 +100,37 @@ impl Admin {
         self
     }
 
-    /// Answers only these networks.
+    /// Limits access to these networks.
     pub fn allow(mut self, networks: impl IntoIterator<Item = IpNet>) -> Self {
         self.config.allow = networks.into_iter().collect();
         self
     }
 
-    /// Takes no writes.
+    /// Rejects all writes.
     pub fn watch_only(mut self) -> Self {
         self.config.watch_only = true;
         self
     }
 
-    /// Takes bodies of at most this size; default 8MiB.
+    /// Sets the maximum size of a request body; 64MiB by default.
     pub fn max_body(mut self, size: dgate_core::units::Size) -> Self {
         self.config.max_body = size;
         self
     }
 
-    /// Shows these lines under `/api/v1/logs`; without them it has none.
+    /// Returns these lines at `/api/v1/logs`. Without them, it has the log of `Builder::run`, or is empty.
     pub fn logs(mut self, lines: LogRing) -> Self {
-        self.logs = lines;
+        self.logs = Some(lines);
         self
     }
 
-    /// As a configuration says; its files are relative to `base`.
+    /// Like [`Self::logs`], unless the program has set its own lines.
+    pub(crate) fn logs_by_default(mut self, lines: LogRing) -> Self {
+        self.logs.get_or_insert(lines);
+        self
+    }
+
+    /// Creates the Admin API from a configuration. Relative paths in it start at `base`.
     pub(crate) fn configured(
         address: ListenAddr,
         mut config: AdminConfig,
@@ -130,28 +144,41 @@ impl Admin {
         Self {
             address: address.to_string(),
             config,
-            logs: LogRing::default(),
+            logs: None,
             source: source.map(Path::to_owned),
         }
     }
 
-    /// Finds what is wrong with it, and with its files, that no schema can say. Opens no listener.
+    /// Checks the configuration and its files for errors that a schema cannot express. Opens no listener.
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let source = self.source.as_deref();
         Policy::new(self.config.clone(), None, source)?;
         certificate(&self.config, source).map(drop)
     }
 
-    /// Opens it.
+    /// Takes the inherited listener for the address, or opens one.
+    pub(crate) fn bind(
+        &self,
+        inherited: &mut Inherited,
+    ) -> Result<std::net::TcpListener, StartError> {
+        let address = Listen::parse(&self.address)?.address;
+        match inherited.take(address) {
+            Some(listener) => Ok(listener),
+            None => std::net::TcpListener::bind(address)
+                .map_err(StartError::io(format!("Admin API on {address}"))),
+        }
+    }
+
+    /// Starts the Admin API.
     ///
     /// # Errors
-    /// An address that is none or cannot be bound, or that is beyond loopback without authentication; files that
-    /// cannot be read.
+    /// The address is invalid, cannot be bound, or is not a loopback address although there is no authentication. Or a
+    /// file cannot be read.
     pub async fn start(self, gateway: &DGate) -> Result<Running, StartError> {
         self.start_on(gateway, None).await
     }
 
-    /// Opens it on a listener that is there already.
+    /// Starts the Admin API, on an existing listener if there is one.
     pub(crate) async fn start_on(
         self,
         gateway: &DGate,
@@ -166,7 +193,7 @@ impl Admin {
         let policy = Policy::new(self.config, None, self.source.as_deref())?;
         let exposed = || {
             invalid(
-                "an Admin API without authentication (admin.auth) listens on loopback only"
+                "an Admin API without authentication (admin.auth) can only listen on loopback addresses"
                     .to_owned(),
             )
         };
@@ -186,11 +213,12 @@ impl Admin {
         };
         let listener = listener.map_err(io)?;
         let address = listener.local_addr().map_err(io)?;
-        // One that was inherited may be bound elsewhere than it was asked for.
+        // An inherited listener may have another address than the configured one.
         if policy.auth.is_none() && !address.ip().to_canonical().is_loopback() {
             return Err(exposed());
         }
-        // Counting begins with the gateway, not with its first request.
+        warn(&policy.config, address);
+        // Starts the metrics with the gateway, not with its first request.
         dgate_core::metrics::since();
         let status = Arc::new(Status::default());
         let policy = Arc::new(ArcSwap::from_pointee(policy));
@@ -201,16 +229,10 @@ impl Admin {
             policy: policy.clone(),
             refusals: Arc::default(),
             metrics: Metrics::install(),
-            logs: self.logs,
+            logs: self.logs.unwrap_or_default(),
             closed,
         };
-        let app = router(shared).into_make_service_with_connect_info::<Peer>();
-        let listener = Listener::new(listener, tls);
-        let task = tokio::spawn(async move {
-            if let Err(error) = axum::serve(listener, app).await {
-                tracing::error!(%error, "the Admin API ended");
-            }
-        });
+        let task = tokio::spawn(listener::serve(listener, tls, router(shared)));
         Ok(Running {
             address,
             status,
@@ -221,34 +243,40 @@ impl Admin {
     }
 }
 
-/// An open Admin API; dropping it closes it.
+/// A running Admin API. Dropping it closes the listener.
 pub struct Running {
     address: SocketAddr,
     status: Arc<Status>,
     policy: Arc<ArcSwap<Policy>>,
     task: JoinHandle<()>,
-    /// Answers that have no end of their own end with it.
+    /// Ends endless responses, such as log streams, when it is dropped.
     _open: watch::Sender<()>,
 }
 
-/// Gives an error once the Admin API is closed.
+/// Returns an error once the Admin API is closed.
 type Closed = watch::Receiver<()>;
 
 impl Running {
-    /// The address bound.
+    /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Makes `/readyz` say that the gateway is going away.
+    /// Makes `/readyz` report that the gateway is shutting down.
     pub fn set_draining(&self) {
         self.status.draining.store(true, Relaxed);
     }
 
-    /// Compiles another configuration of the file `source`, to be taken over with [`Self::set_policy`].
+    /// Closes the listener and all connections, and waits until they are closed.
+    pub(crate) async fn end(mut self) {
+        self.task.abort();
+        let _ = (&mut self.task).await;
+    }
+
+    /// Compiles a new configuration from the file `source` for [`Self::set_policy`].
     ///
     /// # Errors
-    /// What is wrong with it; also when it would open a listener beyond loopback to everyone.
+    /// The configuration is invalid, or has no authentication although the listener is not on a loopback address.
     pub(crate) fn policy(
         &self,
         config: AdminConfig,
@@ -257,7 +285,7 @@ impl Running {
         let policy = Policy::new(config, Some(&self.policy.load()), source)?;
         if policy.auth.is_none() && !self.address.ip().to_canonical().is_loopback() {
             let detail = format!(
-                "the Admin API listens on {} until a restart, beyond loopback, and needs authentication there",
+                "the Admin API listens on {} until a restart: other addresses than loopback need authentication",
                 self.address
             );
             let found = Diagnostic::new("/admin/auth", Span::NONE, detail);
@@ -266,18 +294,28 @@ impl Running {
         Ok(policy)
     }
 
-    /// Takes over another configuration, all but the listener, for calls that begin from now on.
+    /// Applies a new configuration to all later requests. The listener stays the same.
     pub(crate) fn set_policy(&self, policy: Policy) {
+        if policy.config != self.policy.load().config {
+            warn(&policy.config, self.address);
+        }
         self.policy.store(Arc::new(policy));
     }
 
-    /// Says how the last reload of the configuration file went.
+    /// Sets the result of the last reload of the configuration file for `/readyz`.
     pub fn set_reload(&self, result: Result<(), String>) {
         *self.status.reload.lock() = result.err();
     }
 }
 
-/// Reads the files of `admin.tls`, which `source` names.
+/// Logs warnings about unsafe settings.
+fn warn(config: &AdminConfig, address: SocketAddr) {
+    for caution in config.cautions(!address.ip().to_canonical().is_loopback()) {
+        tracing::warn!("{}", caution.detail);
+    }
+}
+
+/// Reads the files of `admin.tls`. Errors refer to the configuration file `source`.
 fn certificate(
     config: &AdminConfig,
     source: Option<&Path>,
@@ -329,11 +367,19 @@ struct Shared {
 }
 
 fn router(shared: Shared) -> Router {
-    let api = Router::new()
+    let api = credential_calls();
+    #[cfg(feature = "cluster")]
+    let api = api
+        .route("/cluster", get(cluster::status))
+        .route("/cluster/{change}", post(cluster::change));
+    let api = api
         .route("/apply", post(resources::apply))
         .route("/export", get(export::export))
         .route("/backup", post(export::backup))
         .route("/rollback", post(revisions::rollback))
+        .route("/rollout", get(rollouts::list).post(rollouts::start))
+        .route("/rollout/{id}", get(rollouts::one))
+        .route("/rollout/{id}/{action}", post(rollouts::steer))
         .route("/schema/{kind}", get(resources::schema))
         .route("/plugin", get(resources::plugins))
         .route("/logs", get(logs::logs))
@@ -362,12 +408,12 @@ fn router(shared: Shared) -> Router {
                 .patch(resources::patch_three)
                 .delete(resources::delete_three),
         )
-        .fallback(async || Refusal::not_found("there is no such call").into_response())
+        .fallback(async || Refusal::not_found("unknown endpoint").into_response())
         .method_not_allowed_fallback(async || {
             Refusal::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "method_not_allowed",
-                "this call does not take that method",
+                "the endpoint does not support this method",
             )
             .into_response()
         })
@@ -378,8 +424,8 @@ fn router(shared: Shared) -> Router {
         .route("/openapi.json", get(openapi::render))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
-        .fallback(async || Refusal::not_found("there is no such call").into_response())
-        // outermost: who may call at all; then who calls
+        .fallback(async || Refusal::not_found("unknown endpoint").into_response())
+        // Outermost first: the access rules, then the authentication.
         .layer(middleware::from_fn_with_state(
             shared.clone(),
             authenticated,
@@ -388,11 +434,28 @@ fn router(shared: Shared) -> Router {
         .with_state(shared)
 }
 
-/// Refuses writes in `watch_only` and bodies that are too large, and tells every caller the revision.
+/// The endpoints for credentials, under all names of the kind.
+fn credential_calls() -> Router<Shared> {
+    let mut calls = Router::new();
+    for kind in ["consumer", "consumers", "con"] {
+        let all = format!("/{kind}/{{namespace}}/{{name}}/credential");
+        calls = calls
+            .route(&format!("{all}/{{id}}"), delete(credentials::remove))
+            .route(&all, get(credentials::list).post(credentials::add));
+    }
+    calls
+}
+
+/// Rejects invalid writes and large bodies, and adds the revision to all responses.
 async fn guard(State(shared): State<Shared>, req: Request, next: Next) -> Response {
-    let mut response = match refused(&shared.policy.load().config, &req) {
+    let consistent = resources::asks_for_consistency(req.uri());
+    let refused = refused(&shared.policy.load().config, &req);
+    let mut response = match refused {
         Some(refusal) => refusal.into_response(),
-        None => next.run(req).await,
+        None => match resources::caught_up(&shared, consistent).await {
+            Ok(()) => next.run(req).await,
+            Err(refusal) => refusal.into_response(),
+        },
     };
     let revision = shared.gateway.control().state().revision();
     response
@@ -402,14 +465,19 @@ async fn guard(State(shared): State<Shared>, req: Request, next: Next) -> Respon
     response
 }
 
-/// What is refused before any of the body is read: a caller that sends `Expect: 100-continue` then gets to read why.
+/// Rejects requests before their bodies are read, so that clients with `Expect: 100-continue` do not send them.
 fn refused(config: &AdminConfig, req: &Request) -> Option<Refusal> {
-    if config.watch_only && audit::is_write(req.method()) && !resources::is_dry_run(req.uri()) {
+    let is_write = audit::is_write(req.method()) && !resources::is_dry_run(req.uri());
+    if config.watch_only && is_write {
         return Some(Refusal::new(
             StatusCode::FORBIDDEN,
             "watch_only",
-            "this Admin API takes no writes (admin.watch_only)",
+            "this Admin API is read-only (admin.watch_only)",
         ));
+    }
+    if is_write && resources::asks_for_dry_run(req.uri()) {
+        let detail = "this endpoint has no dry_run: use POST /api/v1/apply?dry_run=true";
+        return Some(Refusal::malformed(detail));
     }
     let length = req.headers().get(header::CONTENT_LENGTH);
     let length = length.and_then(|v| v.to_str().ok()?.parse::<u64>().ok())?;
@@ -423,31 +491,49 @@ fn refused(config: &AdminConfig, req: &Request) -> Option<Refusal> {
 async fn ready(State(shared): State<Shared>) -> Response {
     let draining = shared.status.draining.load(Relaxed);
     let control = shared.gateway.control();
-    // Whoever may not call learns that there is something to look at in the log, and no names.
+    // This endpoint needs no authentication, so the details are only returned if the whole API needs none.
     let open = shared.policy.load().auth.is_none();
     let why = |reason: String| {
         if open {
             reason
         } else {
-            "degraded: the log says why".into()
+            "degraded: see the log".into()
         }
     };
     let reload = shared.status.reload.lock().clone().map(why);
     let mut checks = json!({
         "proxy": if draining { "draining" } else { "ok" },
-        // A refused reload keeps the old configuration: the gateway is ready, and says so.
+        // After a failed reload, the gateway uses the old configuration and stays ready.
         "configuration": reload.as_deref().unwrap_or("ok"),
     });
-    // So it is with an older revision: taking the gateway out of service would make it worse.
+    // With an older revision, the gateway also stays ready, because removing it from service would make things worse.
     if let Some(stale) = control.stale() {
-        checks["configuration"] = why(stale.to_string()).into();
+        let serves = stale.to_string();
+        checks["configuration"] = match open {
+            true => serves,
+            false => format!(
+                "revision {} serves requests because revision {} does not compile: see the log",
+                stale.serving, stale.newest
+            ),
+        }
+        .into();
+    }
+    // A new node of a cluster has nothing to serve until it has the state of the others.
+    let log = control.ledger().log();
+    let waits = log.is_some_and(|log| !log.has_state());
+    if let Some(problem) = log.and_then(|log| log.problem()) {
+        checks["cluster"] = why(problem).into();
+    } else if waits {
+        checks["cluster"] = "waiting for the state of the cluster".into();
     }
     let body = json!({
-        "ready": !draining,
+        "ready": !draining && !waits,
         "revision": control.state().revision(),
         "checks": checks,
     });
-    let status = if draining {
+    #[cfg(feature = "cluster")]
+    let body = cluster::with_summary(&shared, body);
+    let status = if draining || waits {
         StatusCode::SERVICE_UNAVAILABLE
     } else {
         StatusCode::OK

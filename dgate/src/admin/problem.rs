@@ -1,4 +1,4 @@
-//! How the Admin API says no: problem documents (RFC 9457), with a pointer for each error.
+//! Error responses of the Admin API: problem documents (RFC 9457), with a JSON pointer for each error.
 
 use crate::config::{Diagnostic, shortened, told};
 use crate::control::{LedgerError, Rejection};
@@ -9,7 +9,7 @@ use dgate_core::reply::PROBLEM_JSON;
 use http::{StatusCode, header};
 use serde_json::{Value as Json, json};
 
-/// A refused call.
+/// An error response.
 #[derive(Debug)]
 pub(super) struct Refusal {
     status: StatusCode,
@@ -57,7 +57,7 @@ impl Refusal {
         )
     }
 
-    /// Whether what the change relied on did not hold.
+    /// Whether a precondition was not met.
     pub(super) fn is_precondition(&self) -> bool {
         self.status == StatusCode::PRECONDITION_FAILED
     }
@@ -78,7 +78,7 @@ impl From<Rejection> for Refusal {
                 ..Self::new(
                     StatusCode::CONFLICT,
                     "conflict",
-                    "the input conflicts with what is there",
+                    "the input conflicts with existing resources",
                 )
             },
             Rejection::Revision { current, .. } => {
@@ -86,7 +86,9 @@ impl From<Rejection> for Refusal {
                     .with("current_revision", current.into())
             }
             Rejection::Precondition(_) => Self::precondition(detail),
-            Rejection::NotFound(_) | Rejection::NoRevision(_) => Self::not_found(detail),
+            Rejection::NotFound(_) | Rejection::NoRevision(_) | Rejection::NoRollout(_) => {
+                Self::not_found(detail)
+            }
             Rejection::Storage(error) => {
                 let (status, code) = match error {
                     StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "storage_full"),
@@ -94,6 +96,16 @@ impl From<Rejection> for Refusal {
                     _ => (StatusCode::SERVICE_UNAVAILABLE, "storage_unavailable"),
                 };
                 Self::new(status, code, detail)
+            }
+            Rejection::RolloutInProgress { .. } => {
+                Self::new(StatusCode::CONFLICT, "rollout_in_progress", detail)
+            }
+            Rejection::RolloutEnded(_) => Self::new(StatusCode::CONFLICT, "rollout_ended", detail),
+            Rejection::NoQuorum | Rejection::Detached(_) => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "no_quorum", detail)
+            }
+            Rejection::Unconfirmed => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unconfirmed", detail)
             }
             Rejection::Unreadable(_) => {
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
@@ -137,12 +149,18 @@ impl IntoResponse for Refusal {
         if let Some((name, value)) = self.more {
             body[name] = value;
         }
-        (
+        let mut response = (
             self.status,
             [(header::CONTENT_TYPE, PROBLEM_JSON)],
             body.to_string(),
         )
-            .into_response()
+            .into_response();
+        if self.code == "no_quorum" {
+            // About as long as an election takes.
+            let soon = http::HeaderValue::from_static("2");
+            response.headers_mut().insert(header::RETRY_AFTER, soon);
+        }
+        response
     }
 }
 
@@ -151,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn storage_that_takes_nothing_says_why_by_its_status() {
+    fn storage_errors_have_specific_statuses() {
         let path = || "/data".into();
         let full = StoreError::Full {
             path: path(),

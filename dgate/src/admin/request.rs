@@ -1,5 +1,4 @@
-//! What a call says beside its body, read so that what does not fit is a problem document: the names in its path,
-//! and what it relies on (RFC 9110 section 13).
+//! Extracts the path parameters and preconditions (RFC 9110 section 13) of a request. Errors become problem documents.
 
 use super::Shared;
 use super::problem::Refusal;
@@ -8,7 +7,7 @@ use http::header::{self, HeaderMap};
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 
-/// The names in the path of a call.
+/// The path parameters.
 pub(super) struct Path<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send> FromRequestParts<Shared> for Path<T> {
@@ -22,32 +21,32 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Shared> for Path<T> {
     }
 }
 
-/// What `If-Match` asks for.
+/// The condition in `If-Match`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IfMatch {
-    /// `*`: that there is something.
+    /// `*`: the resource must exist.
     Any,
-    /// One of these revisions or versions. Other tags are none of ours, and weak ones never match (section 13.1.1).
+    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones (section 13.1.1).
     OneOf(Vec<u64>),
 }
 
 impl IfMatch {
-    /// Reads it, if it is there.
+    /// Reads the header, if it exists.
     ///
     /// # Errors
-    /// It is neither `*` nor a list of entity tags.
+    /// The value is neither `*` nor a list of entity tags.
     pub(super) fn read(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
         let lines: Vec<_> = headers.get_all(header::IF_MATCH).iter().collect();
         if lines.is_empty() {
             return Ok(None);
         }
-        // Several lines are one list (section 5.3).
+        // Multiple header lines form one list (section 5.3).
         let lines: Vec<_> = lines
             .into_iter()
             .map(|line| String::from_utf8_lossy(line.as_bytes()))
             .collect();
         let malformed = || {
-            let detail = "If-Match is `*`, or revisions in quotes, as ETag gives them: \"7\"";
+            let detail = "If-Match must be `*` or revisions in quotes, as in ETag: \"7\"";
             Refusal::malformed(detail)
         };
         Self::parse(&lines.join(","))
@@ -60,7 +59,7 @@ impl IfMatch {
             return Some(Self::Any);
         }
         let (mut tags, mut any) = (Vec::new(), false);
-        // Elements of a list may be empty.
+        // List elements may be empty.
         let mut rest = text.trim_start_matches([' ', '\t', ',']);
         while !rest.is_empty() {
             let (weak, quoted) = match rest.strip_prefix("W/") {
@@ -76,7 +75,7 @@ impl IfMatch {
                 return None;
             }
             any = true;
-            // As it was written: `07` is another tag than `7`.
+            // Tags are compared as text, so `07` differs from `7`.
             let ours = tag.parse::<u64>().ok().filter(|n| n.to_string() == tag);
             tags.extend(ours.filter(|_| !weak));
             rest = after.trim_start_matches([' ', '\t', ',']);
@@ -90,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn if_match_is_a_star_or_a_list_of_tags() {
+    fn parses_if_match() {
         let of = |tags: &[u64]| Some(IfMatch::OneOf(tags.to_vec()));
         for (text, read) in [
             ("*", Some(IfMatch::Any)),

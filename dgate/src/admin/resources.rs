@@ -1,4 +1,4 @@
-//! The calls on resources: lists, single ones, bundles.
+//! The endpoints for resources: lists, single resources and bundles.
 
 use super::Shared;
 use super::auth::author;
@@ -25,56 +25,56 @@ use time::OffsetDateTime;
 
 pub(super) type Answer = Result<Response, Refusal>;
 
-/// The largest page of a list; more is clamped.
+/// Maximum number of items per page. Higher limits are reduced to it.
 pub(super) const MAX_LIMIT: usize = 1000;
 
-/// How often a patch that another write came before is merged anew.
+/// Maximum number of attempts to merge a patch if other writers change the resource at the same time.
 const PATCH_TRIES: usize = 16;
 
-const DOCUMENT_ADDRESS: &str = "a document is addressed as /document/NAMESPACE/COLLECTION/ID";
+const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
 
 fn kind(text: &str) -> Result<Kind, Refusal> {
     Kind::parse(text).ok_or_else(|| {
         let known: Vec<_> = Kind::ALL.iter().map(|k| k.singular()).collect();
         Refusal::not_found(format!(
-            "there is no kind `{text}`: kinds are {}",
+            "unknown kind `{text}`: use one of {}",
             known.join(", ")
         ))
     })
 }
 
-/// The key of a path of one to three names.
+/// The key for the parameters of a path.
 fn key(path: &[String]) -> Result<Key, Refusal> {
     match path {
         [kind_text, name] => match kind(kind_text)? {
             Kind::Namespace => Ok(Key::namespace(name)),
             Kind::Document => Err(Refusal::not_found(DOCUMENT_ADDRESS)),
             kind => Err(Refusal::not_found(format!(
-                "a {kind} is addressed as /{kind}/NAMESPACE/NAME"
+                "the path of a {kind} is /{kind}/NAMESPACE/NAME"
             ))),
         },
         [kind_text, namespace, name] => match kind(kind_text)? {
             Kind::Namespace => Err(Refusal::not_found(
-                "a namespace is addressed as /namespace/NAME",
+                "the path of a namespace is /namespace/NAME",
             )),
             Kind::Document => Err(Refusal::not_found(DOCUMENT_ADDRESS)),
             kind => Ok(Key::new(kind, namespace, name)),
         },
         [kind_text, namespace, collection, id] => match kind(kind_text)? {
-            // Its key would be that of a document of another collection.
+            // With a slash, the key would belong to a document in another collection.
             Kind::Document if collection.contains('/') => Err(Refusal::not_found(format!(
-                "`{collection}` is no name of a collection"
+                "invalid collection name `{collection}`"
             ))),
             Kind::Document => Ok(Key::document(namespace, collection, id)),
             kind => Err(Refusal::not_found(format!(
-                "a {kind} has no parts of its own: only documents have addresses of this length"
+                "the path has too many segments for a {kind}"
             ))),
         },
-        _ => Err(Refusal::not_found("there is no such call")),
+        _ => Err(Refusal::not_found("unknown endpoint")),
     }
 }
 
-/// The query string of a call; one that does not fit is a problem, as a body is.
+/// The query string. Errors become problem documents.
 pub(super) struct Query<T>(pub(super) T);
 
 impl<T: DeserializeOwned> FromRequestParts<Shared> for Query<T> {
@@ -101,6 +101,23 @@ pub(super) struct ListQuery {
     collection: Option<String>,
     limit: Option<usize>,
     cursor: Option<String>,
+    /// See [`caught_up`].
+    #[serde(default, rename = "consistent")]
+    _consistent: bool,
+}
+
+/// Waits for a read with `consistent=true` until this node has every change that the cluster has acknowledged.
+pub(super) async fn caught_up(shared: &Shared, asked: bool) -> Result<(), Refusal> {
+    match shared.gateway.control().ledger().log().cloned() {
+        Some(log) if asked => off_the_runtime(move || log.catch_up()).await,
+        _ => Ok(()),
+    }
+}
+
+/// Whether a call has `consistent=true`.
+pub(super) fn asks_for_consistency(uri: &Uri) -> bool {
+    let query = uri.query().unwrap_or_default();
+    query.split('&').any(|pair| pair == "consistent=true")
 }
 
 /// `GET /api/v1/{kind}`
@@ -112,8 +129,7 @@ pub(super) async fn list(
     let kind = kind(&text)?;
     let state = shared.gateway.control().state();
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_LIMIT);
-    let lost =
-        || Refusal::malformed("cursor is no place in this list: take `next` of the page before");
+    let lost = || Refusal::malformed("invalid cursor: use `next` of the previous page");
     let after = match query.cursor.as_deref() {
         None => None,
         Some(path) => Some(match (kind, path.split_once('/')) {
@@ -127,7 +143,7 @@ pub(super) async fn list(
         return documents(&shared, query, after, limit).await;
     }
     if query.collection.is_some() {
-        let detail = "collection chooses among documents only";
+        let detail = "collection is only valid for documents";
         return Err(Refusal::malformed(detail));
     }
     let text = move || -> Result<String, Refusal> {
@@ -153,13 +169,13 @@ pub(super) async fn list(
     Ok(page_of(off_the_runtime(text).await?))
 }
 
-/// A page of a list, as it is sent.
+/// A page of a list, serialized.
 #[derive(Default)]
 struct Page {
-    /// The items with commas between them.
+    /// The items, separated by commas.
     items: String,
     count: usize,
-    /// Where the last item is found.
+    /// The path of the last item.
     last: Option<String>,
 }
 
@@ -173,7 +189,7 @@ impl Page {
         self.last = Some(key.path());
     }
 
-    /// `next` is where the page after it goes on.
+    /// Completes the page. `next` is the cursor of the next one.
     fn ended(&self, next: Option<String>, revision: u64) -> String {
         let (items, next) = (&self.items, json!(next));
         format!(r#"{{"items":[{items}],"next":{next},"revision":{revision}}}"#)
@@ -187,14 +203,14 @@ fn page_of(text: String) -> Response {
 /// A page of documents.
 async fn documents(shared: &Shared, query: ListQuery, after: Option<Key>, limit: usize) -> Answer {
     if query.collection.is_some() && query.namespace.is_none() {
-        let detail = "collection is one of a namespace: say which with namespace";
+        let detail = "collection also needs namespace";
         return Err(Refusal::malformed(detail));
     }
     let control = shared.gateway.control().clone();
     let revision = control.state().revision();
     let text = move || -> Result<String, Refusal> {
         let found = match query.tag {
-            // Documents have none.
+            // Documents have no tags.
             Some(_) => DocumentPage::default(),
             None => control.ledger().documents(&DocumentQuery {
                 namespace: query.namespace.as_deref(),
@@ -213,14 +229,14 @@ async fn documents(shared: &Shared, query: ListQuery, after: Option<Key>, limit:
     Ok(page_of(off_the_runtime(text).await?))
 }
 
-/// A resource or a document as it is stored.
+/// A stored resource or document.
 enum Found {
     Resource(Arc<Stored>),
     Document(StoredDocument),
 }
 
 impl Found {
-    /// `None` when there is none.
+    /// Reads a resource. `None` if it does not exist.
     fn at(shared: &Shared, key: &Key) -> Result<Option<Self>, Refusal> {
         Self::in_state(shared, key, &shared.gateway.control().state())
     }
@@ -232,13 +248,13 @@ impl Found {
     ) -> Result<Option<Self>, Refusal> {
         let ledger = shared.gateway.control().ledger();
         Ok(match key.kind {
-            // Microseconds: a document is read where it is asked for.
+            // This is fast enough for the runtime, because it reads a single document.
             Kind::Document => ledger.document(key)?.map(Self::Document),
             _ => state.get(key).cloned().map(Self::Resource),
         })
     }
 
-    /// What a write of this key has left.
+    /// The resource after a write.
     fn written(applied: &Applied, key: &Key) -> Option<Self> {
         match key.kind {
             Kind::Document => applied.document.clone().map(Self::Document),
@@ -251,7 +267,7 @@ impl Found {
         Self::at(shared, key)?.ok_or_else(absent)
     }
 
-    /// What `If-Match` compares: the revision of a resource, the version of a document.
+    /// The value that `If-Match` compares: the revision of a resource, or the version of a document.
     fn tag(&self) -> u64 {
         match self {
             Self::Resource(stored) => stored.revision,
@@ -285,7 +301,7 @@ fn get(shared: &Shared, path: &[String]) -> Answer {
     Ok(found.shown(StatusCode::OK, &Applied::default()))
 }
 
-/// What is sent, as a tree: JSON, or YAML when the content type says so.
+/// Parses the body as JSON, or as YAML if the content type says so.
 pub(super) fn body(
     headers: &HeaderMap,
     bytes: Result<Bytes, BytesRejection>,
@@ -310,7 +326,7 @@ pub(super) fn body(
         Format::Json
     };
     parse(text, format).map_err(|errors| {
-        // What stands at a place of its own could be read, and is no value.
+        // Errors with a pointer are about invalid values in a document with valid syntax.
         if errors.iter().all(|error| !error.pointer.is_empty()) {
             return Refusal::invalid(errors);
         }
@@ -332,17 +348,17 @@ fn conditions(shared: &Shared, key: &Key, headers: &HeaderMap) -> Result<Options
         Some(IfMatch::OneOf(tags)) => {
             let found = Found::in_state(shared, key, &shared.gateway.control().committed())?;
             let current = found.map(|found| found.tag());
-            // The one that holds now must still hold when the change is committed.
+            // The current tag must still be valid when the change is committed.
             let wanted = current.filter(|current| tags.contains(current));
-            let wanted = wanted.or(tags.first().copied()).ok_or_else(|| {
-                Refusal::precondition("If-Match has no tag that could be the ETag of a resource")
-            });
+            let wanted = wanted
+                .or(tags.first().copied())
+                .ok_or_else(|| Refusal::precondition("If-Match contains no ETag of this API"));
             options.if_match = Some(wanted?);
         }
     }
     if let Some(value) = headers.get(header::IF_NONE_MATCH) {
         if value != "*" {
-            return Err(Refusal::malformed("If-None-Match takes only `*` here"));
+            return Err(Refusal::malformed("If-None-Match must be `*`"));
         }
         options.if_none_match = true;
     }
@@ -354,10 +370,15 @@ async fn commit(shared: &Shared, change: ChangeSet, options: Options) -> Result<
         author: author(),
         ..change
     };
+    let options = Options {
+        // A restored backup is stored data.
+        strict: !options.bypass_document_validation,
+        ..options
+    };
     change_by(shared, move |control| control.apply(change, &options)).await
 }
 
-/// Changes something off the runtime: compiling takes its time.
+/// Changes the state on a blocking thread, because compilation takes time.
 pub(super) async fn change_by(
     shared: &Shared,
     change: impl FnOnce(&Control) -> Result<Applied, Rejection> + Send + 'static,
@@ -366,7 +387,7 @@ pub(super) async fn change_by(
     off_the_runtime(move || change(&control)).await
 }
 
-/// Does what may take its time, on the disk or in the compiler, where nobody waits behind it.
+/// Runs work that uses the disk or the compiler on a blocking thread, so that other requests do not wait for it.
 pub(super) async fn off_the_runtime<T: Send + 'static, E: Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, Refusal>
@@ -393,9 +414,12 @@ async fn write(shared: &Shared, key: Key, spec: Spec, options: Options) -> Answe
         let found = Diagnostic::new("/expires_at", Span::NONE, detail);
         return Err(Refusal::invalid(vec![found]));
     }
+    // A patch always changes an existing resource.
+    let patched = options.if_match.is_some();
     let applied = commit(shared, ChangeSet::put(spec), options).await?;
-    let created = applied.changes.iter().any(|c| c.op == "create");
-    // As this write left it, whatever others have made of it since: the tag is to be that of what the caller sees.
+    let created = !patched && applied.changes.iter().any(|c| c.op == "create");
+    // The response contains the resource as written by this request, even if others have changed it since. The `ETag`
+    // must belong to the resource that the client sees.
     let found = Found::written(&applied, &key)
         .ok_or_else(|| Refusal::not_found(format!("{key} does not exist")))?;
     let status = if created {
@@ -448,11 +472,13 @@ async fn patch(
     let options = conditions(shared, &key, headers)?;
     let patch = body(headers, bytes)?.to_json();
     if !patch.is_object() {
-        return Err(Refusal::malformed("a merge patch (RFC 7396) is an object"));
+        return Err(Refusal::malformed(
+            "a merge patch (RFC 7396) must be an object",
+        ));
     }
     let mut tries = 1;
     loop {
-        // Committed, if not durable yet: what is only published may be behind for as long as the disk takes.
+        // Uses the committed state, because the published one is older until the disk has finished.
         let found = Found::in_state(shared, &key, &shared.gateway.control().committed())?;
         let found = found.ok_or_else(|| {
             let detail = format!("{key} does not exist");
@@ -466,7 +492,7 @@ async fn patch(
         merge(&mut merged, patch.clone());
         let spec = Spec::read_at(&key, &Node::from_json(&merged)).map_err(Refusal::invalid)?;
         let mut options = options.clone();
-        // What was merged into must still be what is there; a caller who asked for no more does not mind which.
+        // The resource must not change between the merge and the write. Without `If-Match`, the merge is repeated.
         let asked = options.if_match.replace(found.tag());
         if asked.is_some() {
             options.if_match = asked;
@@ -502,7 +528,7 @@ async fn delete(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// The calls on one resource, for paths of one, two and three names.
+/// The endpoints for a single resource, for the different path lengths.
 macro_rules! calls {
     ($($one:ident $two:ident $three:ident = $call:ident($($arg:ident: $ty:ty),*);)*) => {$(
         pub(super) async fn $one(State(shared): State<Shared>, Path((kind, name)): Path<(String, String)>, $($arg: $ty),*) -> Answer {
@@ -537,15 +563,29 @@ pub(super) struct ApplyQuery {
     prune: bool,
     #[serde(default)]
     bypass_document_validation: bool,
+    #[serde(default)]
+    reload: bool,
     expected_revision: Option<u64>,
     #[serde(default)]
     message: String,
 }
 
-/// Whether a call, seen below `/api/v1`, is an `apply` that only looks what it would change.
+/// Whether the request is an `apply` or a rollback that only reports the changes.
 pub(super) fn is_dry_run(uri: &Uri) -> bool {
-    let query = || axum::extract::Query::<ApplyQuery>::try_from_uri(uri);
-    uri.path() == "/apply" && query().is_ok_and(|query| query.dry_run)
+    let path = uri.path();
+    let call = path.strip_prefix("/api/v1").unwrap_or(path);
+    matches!(call, "/apply" | "/rollback") && asks_for_dry_run(uri)
+}
+
+/// Whether the query contains `dry_run`.
+pub(super) fn asks_for_dry_run(uri: &Uri) -> bool {
+    #[derive(Deserialize)]
+    struct Asked {
+        #[serde(default)]
+        dry_run: bool,
+    }
+    let query = axum::extract::Query::<Asked>::try_from_uri(uri);
+    query.is_ok_and(|query| query.dry_run)
 }
 
 /// `POST /api/v1/apply`
@@ -555,7 +595,16 @@ pub(super) async fn apply(
     headers: HeaderMap,
     bytes: Result<Bytes, BytesRejection>,
 ) -> Answer {
-    let bundle = read_bundle(&body(&headers, bytes)?).map_err(Refusal::invalid)?;
+    let node = body(&headers, bytes)?;
+    if query.reload {
+        if !query.dry_run {
+            let detail = "reload only shows the changes of a reload: add dry_run=true";
+            return Err(Refusal::malformed(detail));
+        }
+        let applied = change_by(&shared, move |control| control.try_file(&node)).await?;
+        return Ok(Json(applied.to_json()).into_response());
+    }
+    let bundle = read_bundle(&node).map_err(Refusal::invalid)?;
     let options = Options {
         dry_run: query.dry_run,
         prune: query.prune,

@@ -1,4 +1,4 @@
-//! The calls on revisions: what was committed, newest first, and the way back.
+//! The endpoints for revisions: the history, newest first, and the rollback.
 
 use super::Shared;
 use super::auth::author;
@@ -33,7 +33,7 @@ pub(super) async fn list(State(shared): State<Shared>, Query(query): Query<ListQ
         Ok::<_, LedgerError>((found, control.state().revision()))
     };
     let ((found, more), revision) = off_the_runtime(read).await?;
-    // A cursor is text, as that of every list.
+    // A string, like the cursors of other lists.
     let next = found.last().filter(|_| more).map(|r| r.id.to_string());
     let items: Vec<Value> = found.iter().map(Revision::to_json).collect();
     Ok(Json(json!({"items": items, "next": next, "revision": revision})).into_response())
@@ -54,8 +54,11 @@ pub(super) async fn one(State(shared): State<Shared>, Path(text): Path<String>) 
         })
     };
     let found = off_the_runtime(read).await?;
-    let found =
-        found.ok_or_else(|| Refusal::not_found(format!("revision `{text}` is not kept here")))?;
+    let found = found.ok_or_else(|| {
+        Refusal::not_found(format!(
+            "revision `{text}` does not exist or is no longer stored"
+        ))
+    })?;
     Ok(Json(found).into_response())
 }
 
@@ -63,21 +66,32 @@ pub(super) async fn one(State(shared): State<Shared>, Path(text): Path<String>) 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Rollback {
-    /// The revision whose resources come back.
+    /// The revision to return to.
     to: u64,
     /// Why.
     #[serde(default)]
     message: String,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RollbackQuery {
+    #[serde(default)]
+    dry_run: bool,
+}
+
 /// `POST /api/v1/rollback`
 pub(super) async fn rollback(
     State(shared): State<Shared>,
+    Query(query): Query<RollbackQuery>,
     headers: HeaderMap,
     bytes: Result<Bytes, BytesRejection>,
 ) -> Answer {
     let wish: Rollback = typed_at(&body(&headers, bytes)?, "").map_err(Refusal::invalid)?;
     let author = author();
-    let back = move |control: &Control| control.rollback(wish.to, &author, &wish.message);
+    let back = move |control: &Control| match query.dry_run {
+        true => control.try_rollback(wish.to),
+        false => control.rollback(wish.to, &author, &wish.message),
+    };
     Ok(Json(change_by(&shared, back).await?.to_json()).into_response())
 }

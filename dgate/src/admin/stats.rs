@@ -1,6 +1,6 @@
-//! `GET /api/v1/stats`: what was counted since the process began, quantiles of latency, and what endpoints are like
-//! now. Read from what the data plane keeps ([`dgate_core::metrics::tallies`], [`dgate_core::metrics::watched`]);
-//! asking costs it nothing.
+//! `GET /api/v1/stats`: the counts since the start of the process, latency quantiles, and the current state of the
+//! endpoints. The data plane already collects these values ([`dgate_core::metrics::tallies`],
+//! [`dgate_core::metrics::watched`]), so a request does not slow it down.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -14,10 +14,22 @@ use time::format_description::well_known::Rfc3339;
 /// `GET /api/v1/stats`
 pub(super) async fn stats() -> Response {
     let mut namespaces: BTreeMap<Arc<str>, Counts> = BTreeMap::new();
-    let mut routes: BTreeMap<[Arc<str>; 2], Counts> = BTreeMap::new();
+    let mut routes: BTreeMap<([Arc<str>; 2], Option<u64>), Counts> = BTreeMap::new();
     let mut services: BTreeMap<[Arc<str>; 2], Counts> = BTreeMap::new();
-    for ([namespace, route, service], counts) in tallies(Subject::Route) {
-        // What no route took: in `/metrics` only.
+    let live = tallies(Subject::Route)
+        .into_iter()
+        .map(|(names, counts)| (names, None, counts));
+    let candidates = tallies(Subject::Candidate).into_iter();
+    let candidates = candidates.filter_map(|([namespace, route, part], counts)| {
+        let (rollout, service) = part.split_once('/')?;
+        Some((
+            [namespace, route, service.into()],
+            rollout.parse().ok(),
+            counts,
+        ))
+    });
+    for ([namespace, route, service], rollout, counts) in live.chain(candidates) {
+        // Requests without a route are only in `/metrics`.
         if namespace.is_empty() {
             continue;
         }
@@ -27,7 +39,7 @@ pub(super) async fn stats() -> Response {
             let key = [namespace.clone(), service];
             add(services.entry(key).or_default());
         }
-        add(routes.entry([namespace, route]).or_default());
+        add(routes.entry(([namespace, route], rollout)).or_default());
     }
     let states: BTreeMap<Names, Seen> = watched().into_iter().collect();
     for [namespace, service, endpoint] in states.keys() {
@@ -44,6 +56,13 @@ pub(super) async fn stats() -> Response {
             true,
         )
     };
+    let routes = routes.into_iter().map(|((names, rollout), counts)| {
+        let mut row = two((names, counts));
+        if let Some(id) = rollout {
+            row["rollout"] = id.into();
+        }
+        row
+    });
     let namespaces: Vec<_> = namespaces
         .into_iter()
         .map(|(name, counts)| shown(&[("name", &name)], &counts, true))
@@ -82,7 +101,7 @@ pub(super) async fn stats() -> Response {
     Json(json!({
         "since": OffsetDateTime::from(since()).format(&Rfc3339).unwrap_or_default(),
         "namespaces": namespaces,
-        "routes": routes.into_iter().map(two).collect::<Vec<_>>(),
+        "routes": routes.collect::<Vec<_>>(),
         "services": services,
         "endpoints": endpoints,
         "modules": modules,
@@ -90,7 +109,7 @@ pub(super) async fn stats() -> Response {
     .into_response()
 }
 
-/// A row with the state of what it is about: `health`, `breaker`, `inflight`, `waiting`, each where there is one.
+/// Adds the available state fields to a row: `health`, `breaker`, `inflight` and `waiting`.
 fn with_state(mut row: Value, seen: Option<&Seen>) -> Value {
     let Some(seen) = seen else {
         return row;
@@ -109,9 +128,9 @@ fn with_state(mut row: Value, seen: Option<&Seen>) -> Value {
     row
 }
 
-/// One row; `answers` have statuses.
+/// Creates a row. With `answers`, it includes the counts by status.
 fn shown(names: &[(&str, &str)], counts: &Counts, answers: bool) -> Value {
-    // Microseconds are as exact as the counts are, and shorter.
+    // Rounded to microseconds, because the quantiles are not more precise.
     let quantile = |q| counts.quantile(q).map(|s| (s * 1e6).round() / 1e6);
     let mut row = json!({
         "requests": counts.total(),

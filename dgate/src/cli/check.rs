@@ -1,16 +1,18 @@
-//! `dgate check`: configuration files, bundles and modules, offline.
+//! `dgate check`: validates configuration files, bundles and modules without a gateway.
 
 use super::INVALID;
-use super::client::sealed;
-use super::serve::default_certificate;
 use crate::admin::Admin;
 use crate::config::{self, Environment, Key, Node, Span, Value};
 use crate::gateway::{DGate, Declared, StartError, apply_bundle};
+use crate::start::Builder;
+use crate::start::listeners::default_certificate;
+use crate::store::seal::is_backup;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[cfg(feature = "js")]
 mod module;
+mod public;
 
 /// Arguments of `dgate check`.
 #[derive(clap::Args)]
@@ -21,10 +23,10 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) fn run(self) -> ExitCode {
+    pub(super) fn run(self, program: &Builder) -> ExitCode {
         let mut sound = true;
         for file in &self.files {
-            match check(file) {
+            match check(program.for_check(), file) {
                 Ok((warnings, kind)) => {
                     for warning in warnings {
                         eprintln!("{warning}");
@@ -45,39 +47,48 @@ impl Check {
     }
 }
 
-/// What looks wrong and is not, one line each.
+/// One line per warning.
 type Warnings = Vec<String>;
 
-/// Checks a file; gives what it is too, where one may have taken it for something else.
-fn check(file: &Path) -> Result<(Warnings, &'static str), StartError> {
+/// Checks a file. Also returns the type of its content, if that may be unexpected.
+fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), StartError> {
     if let Some("ts" | "js" | "mts" | "mjs") = file.extension().and_then(|e| e.to_str()) {
         return check_module(file).map(|warnings| (warnings, ""));
     }
-    if sealed(file).is_some() {
-        let why =
-            "an encrypted backup: `dgate diff -f FILE` opens it and says what it would change";
+    // Read only once, because a pipe provides its text only to the first reader.
+    let bytes = config::bytes_of(file)?;
+    if is_backup(&bytes) {
+        let why = "an encrypted backup: `dgate diff -f FILE` decrypts it and shows its changes";
         return Err(StartError::Io {
             what: file.display().to_string(),
             source: std::io::Error::new(std::io::ErrorKind::InvalidInput, why),
         });
     }
-    let tree = config::read(file)?;
+    let tree = config::tree_of(file, &bytes)?;
     let environment = Environment::of_process();
     let mut found = Warnings::new();
     let mut kind = "";
     let gateway = if config::looks_like_bundle(&tree) {
         kind = " (a bundle, for dgate apply)";
-        check_bundle(file, tree, &environment, &mut found)?
+        check_bundle(program, file, tree, &environment, &mut found)?
     } else {
+        let places = tree.clone();
         let mut loaded = config::check(file, tree, &environment)?;
+        let cautions = loaded.config.cautions().into_iter().map(|caution| {
+            let detail = format!("warning: {}", caution.detail);
+            places.diagnose(caution.pointer, detail)
+        });
+        let risky = public::of_config(&loaded.config, &places, loaded.resources.as_ref());
+        let name = file.display().to_string();
+        found.extend(cautions.chain(risky).map(|place| place.render(&name)));
         if let crate::config::Limit::Of(address) = loaded.config.admin.listen {
             let config = loaded.config.admin.clone();
             Admin::configured(address, config, &loaded.base_dir, Some(file)).check()?;
         }
         default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
-        // Compiles everything as `serve` would, and opens nothing, the storage neither.
+        // Compiles everything like `serve`, but without opening listeners or the storage.
         loaded.config.storage = None;
-        DGate::builder().loaded(loaded).build_now()?
+        program.loaded(loaded).build_now()?
     };
     let snapshot = gateway.control().snapshot().load();
     let warnings = snapshot.warnings();
@@ -86,19 +97,20 @@ fn check(file: &Path) -> Result<(Warnings, &'static str), StartError> {
 }
 
 fn check_bundle(
+    program: Builder,
     file: &Path,
     tree: Node,
     environment: &Environment,
     warnings: &mut Warnings,
 ) -> Result<DGate, StartError> {
     let (mut tree, files) = config::bundle(file, tree, environment)?;
+    let name = file.display().to_string();
     for (pointer, detail) in without_sensitive(&mut tree) {
-        let place = tree
-            .diagnose(&pointer, detail)
-            .render(&file.display().to_string());
-        warnings.push(place);
+        warnings.push(tree.diagnose(&pointer, detail).render(&name));
     }
-    let gateway = DGate::builder().build_now()?;
+    let risky = public::of_bundle(&tree);
+    warnings.extend(risky.iter().map(|place| place.render(&name)));
+    let gateway = program.build_now()?;
     let declared = Declared {
         bundle: &tree,
         files: &files,
@@ -109,8 +121,8 @@ fn check_bundle(
     Ok(gateway)
 }
 
-/// Exports have no sensitive fields, and `apply` keeps those that are stored: nothing that only the gateway knows is
-/// an error here. What cannot do without is made harmless, and named.
+/// Exports contain no sensitive fields, and `apply` keeps the stored ones, so their absence is not an error. This
+/// replaces or removes fields that cannot be checked without them, and returns warnings.
 fn without_sensitive(bundle: &mut Node) -> Vec<(String, &'static str)> {
     let mut found = Vec::new();
     for (kind, within, public, field, detail) in [
@@ -119,21 +131,21 @@ fn without_sensitive(bundle: &mut Node) -> Vec<(String, &'static str)> {
             None,
             None,
             "data",
-            "warning: without `data`: it must be stored already",
+            "warning: no `data`: it must already be stored",
         ),
         (
             "domains",
             None,
             Some("cert"),
             "key",
-            "warning: `cert` without `key` is not checked: the key must be stored already",
+            "warning: `cert` without `key` is not checked: the key must already be stored",
         ),
         (
             "services",
             Some("tls"),
             Some("client_cert"),
             "client_key",
-            "warning: `client_cert` without `client_key` is not checked: the key must be stored already",
+            "warning: `client_cert` without `client_key` is not checked: the key must already be stored",
         ),
     ] {
         let Some(Value::List(items)) = value_of(bundle, kind) else {
@@ -158,7 +170,7 @@ fn without_sensitive(bundle: &mut Node) -> Vec<(String, &'static str)> {
                         text: field.to_owned(),
                         span: Span::NONE,
                     },
-                    // As long as any key, since nobody knows what it stands for.
+                    // A long value, because its use is unknown and may have a minimum length.
                     Node::new(Value::String("0".repeat(64))),
                 )),
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Arguments of `dgate healthcheck`.
 #[derive(clap::Args)]
 pub(super) struct Healthcheck {
-    /// How long to wait for the answer, in seconds
+    /// Timeout in seconds
     #[arg(long, default_value_t = 3, value_name = "SECONDS")]
     timeout: u64,
     #[command(flatten)]
@@ -20,15 +20,18 @@ impl Healthcheck {
         let limit = Duration::from_secs(self.timeout.max(1));
         let api = self.connection.open_within(limit);
         match api.and_then(|api| api.get("/readyz")) {
-            Ok(answer) if answer.status == http::StatusCode::OK => ExitCode::SUCCESS,
             Ok(answer) => {
                 let text = answer.text();
                 let known = serde_json::from_str::<serde_json::Value>(&text);
-                let (why, hint) = match known.is_ok_and(|json| json["checks"].is_object()) {
-                    true => (text, "the gateway's log says why"),
-                    // Another server has whatever it has there.
+                let known = known.is_ok_and(|json| json["checks"].is_object());
+                if known && answer.status == http::StatusCode::OK {
+                    return ExitCode::SUCCESS;
+                }
+                let (why, hint) = match known {
+                    true => (text, "the gateway's log shows why"),
+                    // Another server may have any text here.
                     false => (
-                        format!("the answer is {}", answer.status),
+                        format!("the response is {}", answer.status),
                         "is --admin the address of a gateway's Admin API?",
                     ),
                 };

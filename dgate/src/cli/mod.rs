@@ -1,18 +1,22 @@
-//! The command line: floor 10. Data goes to stdout, everything else to stderr.
+//! The command line. Floor 14. Data goes to stdout, everything else to stderr.
 
+#[cfg(feature = "cluster")]
+mod certificates;
 mod check;
 mod client;
-mod demo;
 #[cfg(feature = "js")]
 mod dev;
 mod healthcheck;
-mod logging;
 #[cfg(feature = "js")]
 mod module;
 mod serve;
 #[cfg(feature = "sled")]
 mod storage;
+mod words;
 
+use crate::config::ConfigError;
+use crate::gateway::StartError;
+use crate::start::{Builder, in_thread};
 use clap::{CommandFactory, Parser, Subcommand, ValueHint};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,8 +26,8 @@ pub const INVALID: u8 = 78;
 
 /// A function-native API gateway.
 ///
-/// `dgate serve` runs it with no configuration at all: the proxy on 127.0.0.1:8080, the Admin API on
-/// 127.0.0.1:9080. `dgate serve --demo` adds something to look at.
+/// Without a configuration, `dgate serve` runs the proxy on 127.0.0.1:8080 and the Admin API on 127.0.0.1:9080.
+/// `dgate serve --demo` adds example routes.
 #[derive(Parser)]
 #[command(name = "dgate", version, max_term_width = 100)]
 struct Cli {
@@ -36,39 +40,38 @@ enum Command {
     /// Run the gateway
     ///
     /// The configuration file is the first of: --config, $DGATE_CONFIG, ./dgate.{yaml,yml,json,toml},
-    /// /etc/dgate/dgate.yaml. Variables such as DGATE_PROXY__LISTEN=0.0.0.0:80 override its keys.
+    /// /etc/dgate/dgate.yaml. Variables such as DGATE_PROXY__LISTEN=0.0.0.0:80 override its fields.
     ///
-    /// SIGHUP reads the file again, SIGTERM lets requests in flight finish (proxy.shutdown_timeout).
-    Serve(serve::Serve),
-    /// Check configuration files and bundles without a running gateway
+    /// SIGHUP reloads the file. SIGTERM stops the gateway after the requests in flight have finished
+    /// (proxy.shutdown_timeout).
+    Serve(Serve),
+    /// Check configuration files, bundles and modules without a running gateway
     ///
-    /// Prints every error as `file:line:col: message`. Exit code 0 when all is well, 78 when not.
+    /// Prints every error as `file:line:column: message`. The exit code is 78 if there are errors, and otherwise 0.
     Check(check::Check),
-    /// Write modules: types for the editor, one request, tests
+    /// Tools for writing modules
     #[cfg(feature = "js")]
     Module {
         #[command(subcommand)]
         command: module::Module,
     },
-    /// Serve a folder of modules and take over every change when it is saved
+    /// Serve a folder of modules, and reload it on each change
     ///
-    /// Each *.ts and *.js in the folder, other than tests and *.d.ts, is a module of its name. With a dgate.yaml (or
-    /// .yml, .json, .toml) there, that is the configuration. Without one, every module that has a requestHandler gets
-    /// the route /<module>/**.
+    /// Each *.ts and *.js file is a module, except tests and *.d.ts. If the folder has a dgate.yaml (or .yml, .json,
+    /// .toml), it is the configuration. Otherwise every module with a requestHandler gets the route /<module>/**.
     ///
-    /// A change that is wrong is reported with its place, and the last good version goes on serving. Clients are
-    /// told what a module threw.
+    /// If a new version has an error, the old one continues. The errors of modules are sent to clients.
     #[cfg(feature = "js")]
     Dev(dev::Dev),
     #[command(flatten)]
     Client(client::Command),
-    /// Look after a gateway's storage on the disk
+    /// Manage the storage of a gateway
     #[cfg(feature = "sled")]
     Storage {
         #[command(subcommand)]
         command: storage::Storage,
     },
-    /// Ask a running gateway whether it is ready; exit code 0 or 1
+    /// Check that a running gateway is ready; exit code 0 or 1
     Healthcheck(healthcheck::Healthcheck),
     /// Print the completion script of a shell
     ///
@@ -77,37 +80,120 @@ enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Write the manual pages to a folder: dgate.1, and one for each command
+    Man {
+        /// An existing folder
+        #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
+        dir: PathBuf,
+    },
 }
 
 /// A configuration file, as an option of commands.
 #[derive(clap::Args)]
 struct ConfigFile {
-    /// The configuration file (YAML, JSON or TOML by its extension)
+    /// Configuration file (YAML, JSON or TOML by its extension)
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     config: Option<PathBuf>,
 }
 
-/// Runs the command that the arguments name.
+/// Arguments of `dgate serve`.
+#[derive(clap::Args)]
+struct Serve {
+    #[command(flatten)]
+    file: ConfigFile,
+    /// Add example routes and modules in the namespace `demo`, and an echo upstream in this process; nothing is stored
+    #[arg(long)]
+    demo: bool,
+}
+
+impl Builder {
+    /// Runs the command in the arguments of the process, like the binary `dgate`. All commands know the plugins of this
+    /// builder. `serve` and `dev` also use its routes and layers.
+    ///
+    /// ```no_run
+    /// #[tokio::main]
+    /// async fn main() -> std::process::ExitCode {
+    ///     dgate::DGate::builder().cli().await
+    /// }
+    /// ```
+    pub async fn cli(self) -> ExitCode {
+        // Commands block, and some have a runtime of their own.
+        let code = in_thread("dgate-cli", move || run_with(self)).await;
+        code.unwrap_or_else(|error| refused(&error))
+    }
+}
+
+/// Runs the command in the arguments, like [`Builder::cli`] with the default builder. Call it outside of a runtime.
 pub fn run() -> ExitCode {
+    run_with(Builder::default())
+}
+
+fn run_with(program: Builder) -> ExitCode {
     match Cli::parse().command {
-        Command::Serve(serve) => serve.run(),
-        Command::Check(check) => check.run(),
+        Command::Serve(Serve { file, demo }) => {
+            let served = tokio::runtime::Builder::new_current_thread()
+                .build()
+                .map_err(StartError::io("start the runtime"))
+                .and_then(|runtime| runtime.block_on(serve::serve(program, file.config, demo)));
+            served.map_or_else(|error| refused(&error), |()| ExitCode::SUCCESS)
+        }
+        Command::Check(check) => check.run(&program),
         #[cfg(feature = "js")]
-        Command::Module { command } => command.run(),
+        Command::Module { command } => command.run(&program),
         #[cfg(feature = "js")]
-        Command::Dev(dev) => dev.run(),
+        Command::Dev(dev) => dev.run(program.for_dev()),
         Command::Client(command) => command.run(),
         #[cfg(feature = "sled")]
         Command::Storage { command } => command.run(),
         Command::Healthcheck(healthcheck) => healthcheck.run(),
         Command::Completions { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "dgate", &mut std::io::stdout());
-            ExitCode::SUCCESS
+            // Written to a buffer first, because `generate` panics if it cannot write.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "dgate", &mut script);
+            client::print(&String::from_utf8_lossy(&script))
+        }
+        Command::Man { dir } => match clap_mangen::generate_to(Cli::command(), &dir) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                complain(&format!("{}: {error}", dir.display()), None);
+                ExitCode::FAILURE
+            }
+        },
+    }
+}
+
+/// Reports why the gateway does not start. Returns exit code 78 for an invalid configuration, and 1 for other errors.
+fn refused(error: &StartError) -> ExitCode {
+    match error {
+        StartError::Config(config) => {
+            eprintln!("{config}");
+            let hint = match config {
+                ConfigError::Read { .. } => {
+                    "--config or DGATE_CONFIG selects the file; without them, the defaults apply"
+                }
+                ConfigError::Invalid { problems, .. }
+                    if problems.iter().any(|p| p.variable.is_some()) =>
+                {
+                    "environment variables override the file: correct or unset them; `dgate check` ignores them"
+                }
+                _ => "`dgate check FILE` checks it without starting anything",
+            };
+            complain(
+                "the configuration is invalid, nothing was started",
+                Some(hint),
+            );
+            ExitCode::from(INVALID)
+        }
+        other => {
+            let taken = matches!(other, StartError::Io { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse);
+            let hint = "another process uses the address: stop it, or set another one in proxy.listen or admin.listen (DGATE_PROXY__LISTEN, DGATE_ADMIN__LISTEN)";
+            complain(&other.to_string(), taken.then_some(hint));
+            ExitCode::FAILURE
         }
     }
 }
 
-/// Says what went wrong, and what to do.
+/// Prints an error and a hint.
 fn complain(what: &str, hint: Option<&str>) {
     eprintln!("dgate: {what}");
     if let Some(hint) = hint {
@@ -120,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_options_of_no_command_contradict_each_other() {
+    fn command_definitions_are_consistent() {
         Cli::command().debug_assert();
     }
 }

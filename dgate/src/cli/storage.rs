@@ -1,6 +1,6 @@
-//! `dgate storage`: what is done to a gateway's storage on the disk, beside the gateway and not through it.
+//! `dgate storage`: works directly on the storage of a gateway on disk.
 
-use super::{ConfigFile, complain, serve};
+use super::{ConfigFile, client, complain, refused};
 use crate::config::{self, Environment, StorageConfig};
 use crate::gateway::{StartError, open_storage};
 use crate::store::Sealer;
@@ -10,19 +10,19 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the storage: only as long as a gateway that is just ending.
+/// How long to wait for the storage. Only long enough for a gateway that is already stopping.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The commands under `dgate storage`.
 #[derive(clap::Subcommand)]
 pub(super) enum Storage {
-    /// Put a new key in front of the one that sensitive fields are encrypted with
+    /// Add a new key for the encryption of sensitive fields
     ///
-    /// The gateway may be running: it takes the new key at its next start, and seals everything anew with it. The old
-    /// keys stay in the key file until then, since they open what they sealed.
+    /// The gateway can be running. It uses the new key from its next start on, and then encrypts everything again. The
+    /// old keys stay in the key file.
     ///
-    /// --finish makes no new key. With the gateway stopped it seals anew whatever is not sealed with the first key
-    /// yet, and takes the other keys out of the file.
+    /// --finish removes the old keys, without adding a new one. Stop the gateway first. Fields that still use an old
+    /// key are encrypted again.
     RotateKey(RotateKey),
 }
 
@@ -31,7 +31,7 @@ pub(super) enum Storage {
 pub(super) struct RotateKey {
     #[command(flatten)]
     file: ConfigFile,
-    /// Take the old keys away, with the gateway stopped
+    /// Remove the old keys, while the gateway is stopped
     #[arg(long)]
     finish: bool,
 }
@@ -50,16 +50,19 @@ impl RotateKey {
         let loaded = config::load(self.file.config.as_deref(), &environment, Path::new(""));
         let loaded = match loaded {
             Ok(loaded) => loaded,
-            Err(error) => return serve::refused(&error.into()),
+            Err(error) => return refused(&error.into()),
         };
         let Some(storage) = loaded.config.storage else {
             let what =
                 "this configuration has no `storage`: everything is in memory, and so is the key";
-            return failed(what, "-c FILE names the configuration of the gateway");
+            return failed(
+                what,
+                "use -c FILE to select the configuration of the gateway",
+            );
         };
         if std::env::var("DGATE_SECRET_KEY").is_ok_and(|text| !text.trim().is_empty()) {
             return failed(
-                "the key is in DGATE_SECRET_KEY, and where that is set is not known here",
+                "the key is in DGATE_SECRET_KEY, which this command cannot change",
                 "put a new one (`openssl rand -base64 32`) and a space before it, start the gateway again, and take \
                  the old one out once its log says `sealed with the new key`",
             );
@@ -79,19 +82,20 @@ impl RotateKey {
 fn rotate(path: &Path) -> ExitCode {
     match Sealer::rotate_file(path) {
         Ok(id) => {
-            println!("key {id} is now the first in {}", path.display());
+            let done = format!("key {id} is now the first in {}\n", path.display());
+            let printed = client::print(&done);
             eprintln!(
-                "hint: start the gateway again, which seals everything anew with it; then `dgate storage rotate-key \
-                 --finish` takes the old keys away, while the gateway is stopped"
+                "hint: start the gateway again, which re-encrypts all values; then stop it and run `dgate storage rotate-key \
+                 --finish` to remove the old keys"
             );
-            ExitCode::SUCCESS
+            printed
         }
         Err(error) => unusable(&error),
     }
 }
 
 fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
-    // Opening the storage makes a key where there is none: not here.
+    // Opening the storage would create a missing key, which is not intended here.
     if let Err(error) = path.metadata() {
         let path = path.to_owned();
         return unusable(&SealError::Io {
@@ -100,35 +104,36 @@ fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
         });
     }
     storage.lock_timeout = PATIENCE.into();
-    // Taking the state up seals it anew, and fails when something does not open: then no key goes.
+    // Loading the state encrypts it with the new key, and fails if a value cannot be decrypted. In that case, no key is
+    // removed.
     let closed = open_storage(Some(&storage), base).and_then(|ledger| {
         ledger
             .close()
             .map_err(|e| StartError::Storage(e.to_string()))
     });
     if let Err(error) = closed {
-        let hint = "no key was taken away; the gateway must be stopped";
+        let hint = "no key was removed; the gateway must be stopped";
         return failed(&error.to_string(), hint);
     }
-    match Sealer::retire_file(path) {
-        Ok(0) => println!(
-            "there is one key in {}, and all is sealed with it",
+    let done = match Sealer::retire_file(path) {
+        Ok(0) => format!(
+            "{} has only one key, and all values are encrypted with it",
             path.display()
         ),
-        Ok(1) => println!("one old key is out of {}", path.display()),
-        Ok(n) => println!("{n} old keys are out of {}", path.display()),
+        Ok(1) => format!("removed one old key from {}", path.display()),
+        Ok(n) => format!("removed {n} old keys from {}", path.display()),
         Err(error) => return unusable(&error),
-    }
-    ExitCode::SUCCESS
+    };
+    client::print(&(done + "\n"))
 }
 
 fn unusable(error: &SealError) -> ExitCode {
     let hint = match error {
         SealError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-            "the gateway makes it at its first start; -c FILE names its configuration"
+            "the gateway creates it at its first start; use -c FILE to select its configuration"
         }
         _ => {
-            "nothing was changed; `storage.secret_key_file` or `storage.path` of the configuration says where it is"
+            "nothing was changed; `storage.secret_key_file` or `storage.path` in the configuration sets its location"
         }
     };
     failed(&error.to_string(), hint)

@@ -1,4 +1,4 @@
-//! Addresses in configuration: what a listener binds, and networks in CIDR form.
+//! Addresses in the configuration: listen addresses and networks in CIDR notation.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -17,15 +17,15 @@ pub const LISTEN_FORMAT: &str = "dgate-listen";
 /// The `format` keyword of a network in JSON Schemas.
 pub const NETWORK_FORMAT: &str = "dgate-network";
 
-/// Why a text is no address, and what would be one.
+/// An invalid address. The message includes a valid example.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct AddressError(String);
 
-/// What a listener binds: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080` (IPv4), or `:8080` for
-/// every IPv4 address of the machine. Port 0 lets the system choose.
+/// The address of a listener: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080` (IPv4), or `:8080` for all IPv4
+/// addresses of the machine. Port 0 lets the system choose.
 ///
-/// Other names are refused: what a listener binds should not depend on a resolver.
+/// Other host names are rejected, because a listener should not depend on DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ListenAddr(SocketAddr);
 
@@ -88,7 +88,7 @@ impl FromStr for ListenAddr {
             });
         address.map(Self).ok_or_else(|| {
             AddressError(format!(
-                "`{text}` is no address to listen on: write an IP address and a port, for example \
+                "invalid listen address `{text}`: write an IP address and a port, for example \
                  `127.0.0.1:8080`, or `:8080` for every address"
             ))
         })
@@ -127,7 +127,7 @@ impl JsonSchema for ListenAddr {
     }
 }
 
-/// One listener or several: `listen` takes a text as well as a list.
+/// Deserializes `listen`, which may be a single address or a list.
 pub(crate) fn one_or_many<'de, D>(deserializer: D) -> Result<Vec<ListenAddr>, D::Error>
 where
     D: Deserializer<'de>,
@@ -153,10 +153,10 @@ pub(crate) fn one_or_many_schema(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// A network: `10.0.0.0/8`, `2001:db8::/32`, or a single address.
+/// Parses a network: `10.0.0.0/8`, `2001:db8::/32`, or a single address.
 ///
 /// # Errors
-/// Text that is neither.
+/// The text is neither a network nor an address.
 pub fn parse_network(text: &str) -> Result<IpNet, AddressError> {
     let network = match text.parse::<IpAddr>() {
         Ok(address) => Some(IpNet::from(address)),
@@ -164,12 +164,12 @@ pub fn parse_network(text: &str) -> Result<IpNet, AddressError> {
     };
     network.ok_or_else(|| {
         AddressError(format!(
-            "`{text}` is no network: write an address and a prefix length, for example `10.0.0.0/8`"
+            "invalid network `{text}`: write an address and a prefix length, for example `10.0.0.0/8`"
         ))
     })
 }
 
-/// Deserializes a list of networks by [`parse_network`].
+/// Deserializes a list of networks with [`parse_network`].
 pub(crate) fn networks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<IpNet>, D::Error> {
     let texts = Vec::<Cow<'_, str>>::deserialize(deserializer)?;
     texts
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_loopback() {
+    fn recognises_loopback_addresses() {
         for (text, loopback) in [
             ("127.9.9.9:1", true),
             ("[::1]:1", true),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_cidrs_or_addresses() {
+    fn parses_networks_and_single_addresses() {
         for (text, network) in [
             ("10.0.0.0/8", Some("10.0.0.0/8")),
             ("10.0.0.1", Some("10.0.0.1/32")),

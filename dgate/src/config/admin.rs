@@ -1,7 +1,6 @@
-//! The control plane in the configuration file: where the Admin API listens and who may use it.
+//! The Admin API in the configuration file: its listener and its authentication.
 //!
-//! What is secret here is a [`SecretText`]: it shows itself neither to `{:?}` nor to whoever writes a
-//! configuration out.
+//! Secrets are [`SecretText`]s, which appear neither in `{:?}` nor in a serialized configuration.
 
 use super::{Diagnostic, Limit, ListenAddr, Node, Size, address, join};
 use ipnet::IpNet;
@@ -9,24 +8,24 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The control plane: the Admin API.
+/// The Admin API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct AdminConfig {
-    /// Where it is served. `none` turns it off. Beyond loopback it needs authentication.
+    /// Address of the Admin API. `none` turns it off. Addresses beyond loopback need authentication.
     pub listen: Limit<ListenAddr>,
-    /// Who may use it.
+    /// Authentication method.
     pub auth: AdminAuth,
-    /// Networks it may be used from. Empty means all.
+    /// Networks that can use it. Empty: all.
     #[serde(deserialize_with = "address::networks")]
     #[schemars(schema_with = "address::networks_schema")]
     pub allow: Vec<IpNet>,
-    /// Refuse every write with 403.
+    /// Rejects every write with 403.
     pub watch_only: bool,
-    /// The bytes of a request body; above it 413.
+    /// Maximum size of a request body; above it 413.
     pub max_body: Size,
-    /// Serves it over HTTPS.
+    /// Certificate for HTTPS.
     pub tls: Option<AdminTlsConfig>,
 }
 
@@ -37,7 +36,7 @@ impl Default for AdminConfig {
             auth: AdminAuth::default(),
             allow: Vec::new(),
             watch_only: false,
-            max_body: Size::mib(8),
+            max_body: Size::mib(64),
             tls: None,
         }
     }
@@ -48,33 +47,33 @@ impl Default for AdminConfig {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdminTlsConfig {
-    /// The certificate with its chain, in PEM. Relative to the configuration file.
+    /// File with the certificate and its chain in PEM, relative to the configuration file.
     pub cert_file: PathBuf,
-    /// Its private key, in PEM. Relative to the configuration file.
+    /// File with the private key in PEM, relative to the configuration file.
     pub key_file: PathBuf,
 }
 
-/// Who may use the Admin API.
+/// Authentication method of the Admin API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum AdminAuth {
-    /// Whoever can connect. Accepted only on a loopback address.
+    /// No authentication. Only possible on a loopback address.
     #[default]
     None,
-    /// Users with passwords, by `Authorization: Basic`.
+    /// Users with passwords, in `Authorization: Basic`.
     Basic {
         /// The users.
         #[schemars(length(min = 1))]
         users: Vec<AdminUser>,
     },
-    /// Keys, in the header `X-DGate-Key` or as a bearer token.
+    /// Keys, in `X-DGate-Key` or `Authorization: Bearer`.
     Key {
         /// The keys.
         #[schemars(length(min = 1))]
         keys: Vec<AdminKey>,
     },
-    /// JSON Web Tokens, as bearer tokens. They must have `exp`; `sub` names who it is.
+    /// JSON Web Tokens, in `Authorization: Bearer`. They need `exp`, and `sub` is the name of the user.
     Jwt(Jwt),
 }
 
@@ -83,13 +82,13 @@ pub enum AdminAuth {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdminUser {
-    /// The name: the author of what is changed.
+    /// User name. Revisions have it as their author.
     #[schemars(extend(
         "pattern" = r"^[^:\x00-\x1f\x7f]{1,256}$",
         "x-expect" = "a name without colons and control characters"
     ))]
     pub username: String,
-    /// The password's hash: argon2id or bcrypt.
+    /// Hash of the password: argon2id or bcrypt.
     #[schemars(extend(
         "pattern" = r"^(\$argon2id\$v=19\$m=[0-9]+,t=[0-9]+,p=[0-9]+\$[A-Za-z0-9+/]+\$[A-Za-z0-9+/]+|\$2[aby]\$[0-9]{2}\$[./A-Za-z0-9]{53})$",
         "x-expect" = "an argon2id (`$argon2id$…`) or bcrypt (`$2b$…`) hash",
@@ -103,13 +102,13 @@ pub struct AdminUser {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdminKey {
-    /// Whose it is: the author of what is changed.
+    /// Name of the key. Revisions have it as their author.
     #[schemars(extend(
         "pattern" = r"^[^\x00-\x1f\x7f]{1,256}$",
         "x-expect" = "a name without control characters"
     ))]
     pub name: String,
-    /// The key: 16 characters of ASCII or more, without spaces. `openssl rand -hex 16` makes one.
+    /// The key: at least 16 ASCII characters without spaces. `openssl rand -hex 16` creates one.
     #[schemars(extend(
         "pattern" = "^[!-~]{16,}$",
         "x-expect" = "16 characters of ASCII or more, without spaces",
@@ -119,7 +118,7 @@ pub struct AdminKey {
 }
 
 impl AdminKey {
-    /// A key and whose it is.
+    /// A key with the name of its user.
     pub fn new(name: impl Into<String>, key: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -128,35 +127,35 @@ impl AdminKey {
     }
 }
 
-/// Which tokens are believed. One of `secret`, `public_key` and `jwks_url`.
+/// Accepted tokens. Set one of `secret`, `public_key` and `jwks_url`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 #[non_exhaustive]
 pub struct Jwt {
-    /// The one algorithm that tokens may be signed with.
+    /// Signature algorithm of the tokens.
     pub algorithm: JwtAlgorithm,
-    /// The shared secret of `HS256`, `HS384` and `HS512`: 32 bytes or more.
+    /// Shared secret for `HS256`, `HS384` and `HS512`: at least 32 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("minLength" = 32, "writeOnly" = true))]
     pub secret: Option<SecretText>,
-    /// The public key of the other algorithms, in PEM.
+    /// Public key for the other algorithms, in PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "-----BEGIN ", "x-expect" = "a public key in PEM"))]
     pub public_key: Option<String>,
-    /// Where the public keys are published as a JWK set; fetched at start and again when a token names another.
+    /// URL of the issuer's public keys, as a JWK set. They are fetched again if a token names an unknown key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = "^https?://", "x-expect" = "an http:// or https:// URL"))]
     pub jwks_url: Option<String>,
-    /// The `aud` that a token must have. Left out: any.
+    /// Required `aud` of a token. By default, any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
-    /// The `iss` that a token must have. Left out: any.
+    /// Required `iss` of a token. By default, any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
 }
 
-/// How a token is signed.
+/// Signature algorithm of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(inline)]
@@ -178,7 +177,7 @@ pub enum JwtAlgorithm {
 }
 
 impl JwtAlgorithm {
-    /// Whether both sides share one secret.
+    /// Whether the algorithm uses one shared secret.
     pub fn is_symmetric(self) -> bool {
         matches!(self, Self::HS256 | Self::HS384 | Self::HS512)
     }
@@ -191,12 +190,12 @@ impl JwtAlgorithm {
 pub struct SecretText(String);
 
 impl SecretText {
-    /// Hides a text.
+    /// Wraps a secret text.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for those who compare it.
+    /// The text, for comparisons.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -215,7 +214,7 @@ impl Serialize for SecretText {
 }
 
 impl AdminConfig {
-    /// Checks what concerns several fields; `node` is the tree of the whole file.
+    /// Checks rules that involve several fields. `node` is the tree of the whole file.
     pub(super) fn check(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let auth = "/admin/auth";
         let mut wrong =
@@ -235,7 +234,7 @@ impl AdminConfig {
                 for at in twice(names) {
                     wrong(
                         format!("{auth}/users/{at}/username"),
-                        "there is another user of this name",
+                        "another user has this name",
                     );
                 }
             }
@@ -243,7 +242,7 @@ impl AdminConfig {
                 for at in twice(keys.iter().map(|k| k.name.as_str())) {
                     wrong(
                         format!("{auth}/keys/{at}/name"),
-                        "there is another key of this name",
+                        "another key has this name",
                     );
                 }
                 for at in twice(keys.iter().map(|k| k.key.reveal())) {
@@ -286,7 +285,7 @@ impl AdminConfig {
     }
 }
 
-/// Where a text stands that came before.
+/// The indexes of texts that occurred before.
 fn twice<'a>(all: impl Iterator<Item = &'a str>) -> Vec<usize> {
     let mut seen = std::collections::HashSet::new();
     let again = all.enumerate().filter(|(_, text)| !seen.insert(*text));

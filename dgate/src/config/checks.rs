@@ -1,4 +1,4 @@
-//! What the parts of a configuration must mean together, which no schema of one part can say.
+//! Rules that involve several parts of a configuration, which a JSON Schema cannot express.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -8,10 +8,13 @@ use super::diagnostic::Diagnostic;
 use super::tree::Node;
 
 impl Config {
-    /// Checks what concerns several fields; `node` is the tree that this configuration came from.
+    /// Checks rules that involve several fields. `node` is the tree of this configuration.
     pub(super) fn check(&self, node: &Node) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         self.admin.check(node, &mut errors);
+        if let Some(cluster) = &self.cluster {
+            cluster.check(self, node, &mut errors);
+        }
         self.check_tls(node, &mut errors);
         self.check_limits(node, &mut errors);
         self.check_listeners(node, &mut errors);
@@ -28,12 +31,12 @@ impl Config {
             (None, Some(_)) => {
                 errors.push(node.diagnose("/proxy/tls/key_file", "`key_file` needs a `cert_file`"));
             }
-            // Without a default certificate, names that no domain has one for are refused.
+            // Without a default certificate, handshakes for names without their own certificate fail.
             (None, None) | (Some(_), Some(_)) => {}
         }
     }
 
-    /// Zero would mean "nothing" where people who write it mean "no limit".
+    /// Rejects zero as a limit, because it would allow nothing, but is often meant as "no limit".
     fn check_limits(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let limits = &self.proxy.limits;
         let zero = [
@@ -52,7 +55,7 @@ impl Config {
             ),
         ];
         for (name, _) in zero.into_iter().filter(|(_, zero)| *zero) {
-            let detail = format!("{name} must be above 0; `none` takes the limit away");
+            let detail = format!("{name} must be greater than 0; use `none` for no limit");
             errors.push(node.diagnose(&format!("/proxy/limits/{name}"), detail));
         }
     }
@@ -93,7 +96,7 @@ impl Config {
                 tls if tls.starts_with("/proxy/tls") => "proxy.tls.listen",
                 _ => "proxy.listen",
             };
-            // Port 0 is another port each time.
+            // With port 0, each listener gets a different port.
             if address.port() == 0 {
                 continue;
             }

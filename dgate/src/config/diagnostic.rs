@@ -1,12 +1,12 @@
-//! What is wrong with a document, and where: the one form of every error of configuration files,
-//! bundles, bodies of the Admin API and plugin configs.
+//! Errors with their positions. Configuration files, bundles, requests of the Admin API and plugin configurations all
+//! use this type.
 
 use std::cell::Cell;
 use std::fmt;
 
-/// A place in a text: line and column, both from 1, columns in characters.
+/// A position in a text: line and column, both starting at 1. Columns count characters.
 ///
-/// The default, 0:0, is no place: the value did not come from a text.
+/// The default, 0:0, means that there is no position, because the value does not come from a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
     /// The line, from 1.
@@ -16,15 +16,15 @@ pub struct Span {
 }
 
 impl Span {
-    /// No place.
+    /// No position.
     pub const NONE: Self = Self { line: 0, col: 0 };
 
-    /// A place; both numbers count from 1.
+    /// A position. Both numbers start at 1.
     pub const fn new(line: usize, col: usize) -> Self {
         Self { line, col }
     }
 
-    /// The place, unless it is none.
+    /// The position, if there is one.
     pub fn known(self) -> Option<Self> {
         (self.line > 0).then_some(self)
     }
@@ -36,12 +36,12 @@ impl fmt::Display for Span {
     }
 }
 
-/// Lines of a text, for turning byte offsets into [`Span`]s.
+/// The lines of a text, for converting byte offsets to [`Span`]s.
 pub(crate) struct Lines<'a> {
     text: &'a str,
     starts: Vec<usize>,
-    /// The offset asked for last and its place. Counting goes on from there: a text of one long
-    /// line would cost the square of its length otherwise.
+    /// The last requested offset and its position. The next search starts there, because a text with one long line
+    /// would otherwise need quadratic time.
     last: Cell<(usize, Span)>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// The place of the byte at `offset`; past the end, the end.
+    /// The position of the byte at `offset`. After the end, the position of the end.
     pub(crate) fn span(&self, offset: usize) -> Span {
         let mut offset = offset.min(self.text.len());
         while !self.text.is_char_boundary(offset) {
@@ -76,7 +76,7 @@ impl<'a> Lines<'a> {
         span
     }
 
-    /// The byte offset of a place given as line and byte column, both from 1.
+    /// The byte offset of a position with a byte column. Both numbers start at 1.
     pub(crate) fn offset(&self, line: usize, byte_col: usize) -> usize {
         let start = self
             .starts
@@ -87,30 +87,30 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// One thing that is wrong with a document.
+/// An error in a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Where in the value: a JSON pointer (RFC 6901), empty for the whole.
+    /// The position in the value: a JSON pointer (RFC 6901). Empty for the whole value.
     pub pointer: String,
-    /// Where in the text, if the value came from one.
+    /// The position in the text, if the value comes from one.
     pub span: Option<Span>,
-    /// What is wrong, and what would be right.
+    /// The error, and what is expected.
     pub detail: String,
-    /// Where in the text that the value is, such as a module's source.
+    /// The position inside a text value, such as the source of a module.
     pub within: Option<Within>,
 }
 
-/// A place within a text that is itself a value.
+/// A position inside a text value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Within {
-    /// The place, counted from the start of that text.
+    /// The position, relative to the start of that text.
     pub span: Span,
-    /// What is wrong there, without the place.
+    /// The error there, without the position.
     pub detail: String,
 }
 
 impl Diagnostic {
-    /// An error at `pointer`; a span of 0:0 counts as none.
+    /// An error at `pointer`. A span of 0:0 means no position.
     pub fn new(pointer: impl Into<String>, span: Span, detail: impl Into<String>) -> Self {
         Self {
             pointer: pointer.into(),
@@ -120,7 +120,7 @@ impl Diagnostic {
         }
     }
 
-    /// The same with its texts as long as one can read.
+    /// The same error with truncated texts.
     pub(crate) fn short(&self) -> Self {
         Self {
             pointer: shortened(&self.pointer),
@@ -133,9 +133,9 @@ impl Diagnostic {
         }
     }
 
-    /// The line that a person reads: `file:line:col: detail`.
+    /// Formats the error as `file:line:col: detail`.
     ///
-    /// Without a place in the text the pointer says where: `file: detail (at /proxy/listen)`.
+    /// Without a position, the pointer is added instead: `file: detail (at /proxy/listen)`.
     pub fn render(&self, file: &str) -> String {
         match self.span {
             Some(span) => format!("{file}:{span}: {}", self.detail),
@@ -154,14 +154,13 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// How many errors are told at once. Whoever mends these sees the rest the next time.
+/// Maximum number of errors that are reported together. The others appear after these are corrected.
 pub(crate) const MAX_TOLD: usize = 100;
 
-/// How many characters of one text, which may repeat a value of any length, are told.
+/// Maximum number of characters per text, because it may contain a value of any length.
 const MAX_TEXT: usize = 1000;
 
-/// Errors as they are told, in an answer or a log: the first hundred, each as long as one can read, and how many more
-/// there are.
+/// The errors for a response or a log: the first hundred with truncated texts, and the number of the others.
 pub(crate) fn told(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     let mut told: Vec<_> = errors
         .iter()
@@ -174,7 +173,7 @@ pub(crate) fn told(errors: &[Diagnostic]) -> Vec<Diagnostic> {
     told
 }
 
-/// What is said of errors that are not told, if these are so many.
+/// The text for the errors that are not reported, if there are any.
 pub(crate) fn more(errors: usize) -> Option<String> {
     match errors.checked_sub(MAX_TOLD)? {
         0 => None,
@@ -183,7 +182,7 @@ pub(crate) fn more(errors: usize) -> Option<String> {
     }
 }
 
-/// A text as long as one can read.
+/// Truncates a text to a readable length.
 pub(crate) fn shortened(text: impl AsRef<str>) -> String {
     let text = text.as_ref();
     match text.char_indices().nth(MAX_TEXT) {
@@ -192,7 +191,7 @@ pub(crate) fn shortened(text: impl AsRef<str>) -> String {
     }
 }
 
-/// Appends one step to a JSON pointer, escaped by RFC 6901.
+/// Appends a step to a JSON pointer, escaped according to RFC 6901.
 pub fn join(pointer: &str, step: &str) -> String {
     format!("{pointer}/{}", step.replace('~', "~0").replace('/', "~1"))
 }
@@ -210,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_count_characters() {
+    fn columns_count_characters() {
         let lines = Lines::new("aé\nüb\n");
         assert_eq!(lines.span(0), Span::new(1, 1));
         assert_eq!(lines.span(3), Span::new(1, 3));
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn renders_the_place_or_else_the_pointer() {
+    fn formats_the_position_or_the_pointer() {
         let at = Diagnostic::new("/a", Span::new(3, 7), "wrong");
         assert_eq!(at.render("x.yaml"), "x.yaml:3:7: wrong");
         let nowhere = Diagnostic::new("/a", Span::NONE, "wrong");

@@ -1,5 +1,4 @@
-//! The environment of a process, taken once: what `${VAR}` stands for, and the variables that
-//! override keys of the configuration.
+//! The environment of the process, read once: values for `${VAR}`, and variables that override configuration fields.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use serde_json::Value as Json;
 use super::diagnostic::{Diagnostic, join, steps};
 use super::tree::{Node, Value};
 
-/// Variables of the program itself, which are no keys of the configuration.
+/// Variables of the program itself, which are not configuration fields.
 const RESERVED: [&str; 7] = [
     "DGATE_CONFIG",
     "DGATE_ADMIN_API",
@@ -20,7 +19,8 @@ const RESERVED: [&str; 7] = [
     "DGATE_CHECKOUT",
 ];
 
-/// The keys of the file that variables may override. Others are somebody else's variables.
+/// The top-level fields that variables may override. Other variables with the prefix are ignored, because they may
+/// belong to other programs.
 const OVERRIDABLE: [&str; 7] = [
     "node",
     "log",
@@ -31,7 +31,7 @@ const OVERRIDABLE: [&str; 7] = [
     "resources",
 ];
 
-/// Environment variables, by name.
+/// Environment variables by name.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     variables: BTreeMap<String, String>,
@@ -48,20 +48,20 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
 }
 
 impl Environment {
-    /// The environment of this process; variables that are not UTF-8 are left out.
+    /// The environment of this process, without variables that are not valid UTF-8.
     pub fn of_process() -> Self {
         std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect()
     }
 
-    /// A variable's value, if it is set.
+    /// The value of a variable, if it is set.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// The variables that override keys, each with the path it sets. `DGATE_PROXY__LISTEN` sets
-    /// `proxy.listen`. Parents come before what is below them. Empty ones count as not set.
+    /// The variables that override fields, with the path of each field. `DGATE_PROXY__LISTEN` sets
+    /// `proxy.listen`. Variables for parents come before those for their fields. Empty variables count as not set.
     pub(super) fn overrides(&self) -> impl Iterator<Item = (&str, Vec<String>, &str)> {
         self.variables.iter().filter_map(|(name, value)| {
             let path: Vec<String> = name
@@ -77,13 +77,13 @@ impl Environment {
         })
     }
 
-    /// Replaces `${VAR}` and `${VAR:-default}` in every string of a tree; `$${` stands for `${`.
+    /// Replaces `${VAR}` and `${VAR:-default}` in all strings of a tree. `$${` is an escaped `${`.
     ///
-    /// A default holds for a variable that is not set or empty. What is in braces but no variable's
-    /// name stays as it is, and so does the source of modules, where `${…}` is JavaScript.
+    /// The default is used if the variable is not set or empty. Braces with an invalid variable name stay unchanged,
+    /// and so does the source of modules, where `${…}` is JavaScript.
     ///
     /// # Errors
-    /// Variables that are not set and have no default, each at its place.
+    /// Variables that are not set and have no default, with their positions.
     pub fn substitute(&self, node: &mut Node) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         self.substitute_at(node, "", &mut errors);
@@ -154,8 +154,8 @@ impl Environment {
     }
 }
 
-/// Writes `$${` for `${` in every string of a bundle where [`Environment::substitute`] would put something else:
-/// after that it gives back what is here.
+/// Escapes `${` as `$${` in all strings of a bundle that [`Environment::substitute`] would change, so that it returns
+/// the original text.
 #[cfg(feature = "cli")]
 pub(crate) fn escape_variables(bundle: &mut Json) {
     escape_at(bundle, "");
@@ -165,7 +165,7 @@ pub(crate) fn escape_variables(bundle: &mut Json) {
 fn escape_at(json: &mut Json, pointer: &str) {
     match json {
         Json::String(text) if text.contains("${") && !is_module_source(pointer) => {
-            // A name in braces that is none stays as it is either way.
+            // Braces with an invalid variable name need no escape.
             let same = Environment::default().expand(text);
             if same.as_ref() != Ok(text) {
                 *text = text.replace("${", "$${");
@@ -191,7 +191,7 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Whether this is `/modules/N/source` of a bundle, alone or as the `resources` of a file.
+/// Whether this is `/modules/N/source` of a bundle, alone or under the `resources` of a file.
 fn is_module_source(pointer: &str) -> bool {
     let path: Vec<String> = steps(pointer.strip_prefix("/resources").unwrap_or(pointer)).collect();
     matches!(path.as_slice(), [kind, _, field] if kind == "modules" && field == "source")
@@ -204,7 +204,7 @@ mod tests {
 
     #[cfg(feature = "cli")]
     #[test]
-    fn what_is_escaped_comes_back_as_it_was() {
+    fn escaped_variables_are_restored() {
         let is = serde_json::json!({
             "documents": [{"data": ["${HOME}", "a $${B:-c} ${d} $", "${secret:x}", "$$${A}", {"${": "x"}]}],
             "modules": [{"source": "`${x}`"}],
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_substituted_in_strings() {
+    fn replaces_variables_in_strings() {
         let env: Environment = [("A", "1"), ("EMPTY", ""), ("_b2", "x}y")]
             .into_iter()
             .collect();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn module_sources_are_left_alone() {
+    fn keeps_module_sources_unchanged() {
         let tree = json!({ "modules": [{ "source": "`${name}`" }] });
         for tree in [json!({ "resources": tree }), tree] {
             let mut node = Node::from_json(&tree);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn only_known_keys_are_overrides() {
+    fn only_known_fields_can_be_overridden() {
         let env: Environment = [
             ("DGATE_PROXY__LISTEN", "a"),
             ("DGATE_PROXY", "{}"),

@@ -1,5 +1,6 @@
-//! Fields that name a file beside the configuration: `source_file` of a module stands for `source`, `cert_file` and
-//! `key_file` of a domain for `cert` and `key`. They are replaced by the text when a file is loaded, and read again with it; nothing behind this knows of them.
+//! Fields that refer to files: `source_file` replaces `source` of a module, and `cert_file` and `key_file` replace
+//! `cert` and `key` of a domain. When a configuration is loaded, the files are read and inserted as text, so the rest
+//! of the program does not know these fields.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -9,13 +10,13 @@ use super::diagnostic::{Diagnostic, Lines, Span, join};
 use super::tree::{Key, Node, Value};
 use crate::resource::{MAX_SOURCE, SourceTooLarge};
 
-/// A field that a file may stand for.
+/// A field that can be read from a file.
 struct Field {
-    /// The kind, as bundles name it.
+    /// The kind, as named in bundles.
     list: &'static str,
     name: &'static str,
     file: &'static str,
-    /// One of the two must be there.
+    /// Whether one of the two fields is required.
     required: bool,
 }
 
@@ -40,13 +41,13 @@ const FIELDS: [Field; 3] = [
     },
 ];
 
-/// The files that texts of a bundle came from, by the JSON pointer of each text from the bundle's root.
+/// The files of the texts in a bundle, by the JSON pointer of each text.
 pub type Files = BTreeMap<String, PathBuf>;
 
-/// Puts the texts of files in the place of their names; relative ones are taken from `dir`.
+/// Replaces file references with the content of the files. Relative paths refer to `dir`.
 ///
-/// What is wrong has its pointer from the bundle's root. An empty text stands for what cannot be read, so that
-/// nothing else complains of it.
+/// The pointers of errors start at the root of the bundle. An unreadable file is replaced with an empty text, so that
+/// there are no further errors about it.
 pub(super) fn inline(bundle: &mut Node, dir: &Path) -> (Files, Vec<Diagnostic>) {
     let (mut files, mut errors) = (Files::new(), Vec::new());
     let Value::Map(lists) = &mut bundle.value else {
@@ -95,14 +96,14 @@ impl Field {
         if given {
             wrong(
                 key.span,
-                format!("`{file}` and `{name}` are both given: leave one out"),
+                format!("`{file}` and `{name}` are both set: remove one of them"),
             );
             return None;
         }
         let read = match node.as_str() {
-            Some("") | None => Err(format!("`{file}` is the path of a file")),
+            Some("") | None => Err(format!("`{file}` must be the path of a file")),
             Some(path) => {
-                // Kept short where the directory is the working directory.
+                // Keeps the path short if the directory is the working directory.
                 let path = if dir == Path::new(".") {
                     PathBuf::from(path)
                 } else {
@@ -135,16 +136,16 @@ fn entry(name: &str, key: Span, span: Span, text: String) -> (Key, Node) {
     (key, Node { span, value })
 }
 
-/// Reads a module's source, or another text of a resource.
+/// Reads the source of a module or another text of a resource.
 ///
 /// # Errors
-/// A file that cannot be read, is above [`MAX_SOURCE`] or is not UTF-8, with the place in it.
+/// The file cannot be read, is larger than [`MAX_SOURCE`], or is not UTF-8. The message has the position.
 pub(crate) fn read_source(path: &Path) -> io::Result<String> {
     let invalid = |detail: String| io::Error::new(io::ErrorKind::InvalidData, detail);
     let mut file = std::fs::File::open(path)?;
     let size = file.metadata()?.len();
     let mut bytes = Vec::new();
-    // A pipe says no size, and a file may grow.
+    // The size of a pipe is unknown, and a file may grow.
     file.by_ref()
         .take(MAX_SOURCE.bytes() + 1)
         .read_to_end(&mut bytes)?;
@@ -160,10 +161,10 @@ pub(crate) fn read_source(path: &Path) -> io::Result<String> {
     })
 }
 
-/// Where a place within a text value is in the file that the value stands in. `start` is where the value starts.
+/// Converts a position inside a text value to a position in its file. `start` is the start of the value.
 ///
-/// Known for texts that stand there as they are: block scalars of YAML, multi-line texts of TOML, and those of
-/// one line without escapes.
+/// This is possible for texts without escapes: block scalars in YAML, multi-line strings in TOML, and strings on one
+/// line.
 pub(crate) fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option<Span> {
     let raw: Vec<&str> = file.lines().collect();
     let first = start.known()?.line - 1;
@@ -171,7 +172,7 @@ pub(crate) fn place_in(file: &str, start: Span, value: &str, at: Span) -> Option
         .lines()
         .enumerate()
         .find(|(_, line)| !line.trim().is_empty())?;
-    // A block begins on the line after its `|`; its first line with text may be what counts as its start.
+    // A block starts on the line after its `|`, but its reported start may be the first line with text.
     let block = [first + anchor, first + anchor + 1, first]
         .into_iter()
         .find_map(|line| {
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_in_texts_are_places_in_their_file() {
+    fn converts_positions_in_texts_to_positions_in_files() {
         for (file, format, at, found) in [
             (
                 "a:\n  source: |\n    one\n    two\n",

@@ -1,16 +1,16 @@
-//! JSON text to a [`Node`] tree. serde_json checks the syntax first, which leaves the walk that
-//! finds the places nothing to refuse but duplicate keys and depth.
+//! Parses JSON to a [`Node`] tree. serde_json checks the syntax first, so the walk that finds the positions can only
+//! fail for duplicate keys and excessive depth.
 //!
-//! Not read as YAML, although YAML 1.2 calls itself a superset: its parser refuses surrogate pairs
-//! and keys of more than 1024 characters.
+//! JSON is not parsed as YAML, although YAML 1.2 is officially a superset, because the YAML parser rejects surrogate
+//! pairs and keys with more than 1024 characters.
 
 use super::diagnostic::{Diagnostic, Lines, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Value, duplicate, too_deep};
 
-/// Reads a JSON text; see [`super::parse`].
+/// Parses a JSON text, see [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     let lines = Lines::new(text);
-    // Into a value and not `IgnoredAny`, which takes escapes and numbers that no value can hold.
+    // Parsed to a `Value` and not to `IgnoredAny`, which would accept escapes and numbers that no value can represent.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(vec![syntax(&error, &lines)]);
     }
@@ -30,16 +30,16 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     }
 }
 
-/// The first error of syntax.
+/// The first syntax error.
 fn syntax(error: &serde_json::Error, lines: &Lines<'_>) -> Diagnostic {
     let span = lines.span(lines.offset(error.line(), error.column().max(1)));
-    // Without the "at line 1 column 2" that serde_json appends.
+    // Removes the "at line 1 column 2" that serde_json appends.
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or(&text);
     Diagnostic::new("", span, format!("invalid JSON: {text}"))
 }
 
-/// A walk over text that is known to be JSON.
+/// Walks over text that is known to be valid JSON.
 struct Walk<'a> {
     text: &'a str,
     at: usize,
@@ -48,8 +48,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// The next byte that is no white space, not consumed. The text is JSON, so that there is one
-    /// wherever a token must come.
+    /// The next byte that is not white space, without consuming it. The text is valid JSON, so there always is one
+    /// where a token is expected.
     fn peek(&mut self) -> u8 {
         let bytes = self.text.as_bytes();
         while bytes.get(self.at).is_some_and(u8::is_ascii_whitespace) {
@@ -63,7 +63,7 @@ impl Walk<'_> {
         self.lines.span(self.at)
     }
 
-    /// Consumes the next byte if it is `byte`.
+    /// Consumes the next byte if it equals `byte`.
     fn take(&mut self, byte: u8) -> bool {
         let there = self.peek() == byte;
         self.at += usize::from(there);
@@ -121,7 +121,7 @@ impl Walk<'_> {
     fn string(&mut self) -> Result<String, Box<Diagnostic>> {
         self.peek();
         let start = self.at;
-        let mut escaped = true; // the opening quote is none that closes
+        let mut escaped = true; // the opening quote does not end the string
         for byte in &self.text.as_bytes()[start..] {
             self.at += 1;
             match byte {
@@ -169,7 +169,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn reads_what_json_has() {
+    fn parses_all_json_values() {
         let text = r#" { "a" : [ 1, -2.5e3, 18446744073709551615, true, null, "\ud83d\ude00\"\\" ],
             "b": {}, "é": "x", "c": [] } "#;
         let value: serde_json::Value = serde_json::from_str(text).unwrap();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_places() {
+    fn records_positions() {
         let tree = parse("{\n  \"é\": {\"b\":\t[1,\n 22]}\n}").unwrap();
         for (pointer, span) in [
             ("", Span::new(1, 1)),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_places() {
+    fn errors_have_positions() {
         let deep = "[".repeat(65) + &"]".repeat(65);
         for (text, place, part) in [
             ("{\n  \"a\": 1,\n  }", (3, 3), "trailing comma"),

@@ -1,5 +1,5 @@
-//! From the command line's and the environment's wishes to a [`Config`]: which file, its text,
-//! variables, overrides, validation.
+//! Loads a [`Config`]: finds the file, parses it, replaces variables, applies overrides from the environment, and
+//! validates the result.
 //!
 //! ```no_run
 //! use std::path::Path;
@@ -7,7 +7,7 @@
 //!
 //! match load(None, &Environment::of_process(), Path::new("")) {
 //!     Ok(loaded) => println!("serving on {:?}", loaded.config.proxy.listen),
-//!     // Every error on its line, as `file:line:col: message`.
+//! // One line per error, as `file:line:col: message`.
 //!     Err(error) => eprintln!("{error}"),
 //! }
 //! ```
@@ -25,10 +25,10 @@ use super::files::{self, Files};
 use super::tree::{Format, Node, Value, parse};
 use super::validate::{below, fits, nearest, schema_of};
 
-/// The names looked for in the working directory, in this order.
+/// The file names in the working directory, in the order of the search.
 const NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
-/// Where packages put the file.
+/// The path that packages use.
 const SYSTEM: &str = "/etc/dgate/dgate.yaml";
 
 /// The top-level keys of a bundle.
@@ -56,57 +56,56 @@ const CONFIG_KEYS: [&str; 8] = [
     "resources",
 ];
 
-/// A configuration, and where it came from.
+/// A configuration and its origin.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// The bundle under `resources` with its places in the file, for errors about it.
+    /// The bundle under `resources`, with its positions in the file for error messages.
     pub resources: Option<Node>,
-    /// The files that texts of that bundle came from.
+    /// The files of the texts in that bundle.
     pub files: Files,
-    /// The file, if there is one.
+    /// The configuration file, if there is one.
     pub source: Option<PathBuf>,
-    /// What relative paths in the file are relative to: its directory, or else the working
-    /// directory.
+    /// The base of relative paths in the file: its directory, or the working directory without a file.
     pub base_dir: PathBuf,
 }
 
-/// Why there is no configuration.
+/// Why a configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// A file cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// What the file or the environment says is wrong. One line a problem.
+    /// The file or the environment has errors. The message has one line per error.
     #[error("{}", Report { file: file.as_deref(), problems })]
     Invalid {
         /// The file, if there is one.
         file: Option<PathBuf>,
-        /// Everything that is wrong, in the order of the file.
+        /// All errors in the order of the file.
         problems: Vec<Problem>,
     },
 }
 
-/// One thing that is wrong with a configuration.
+/// An error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What is wrong, and where.
+    /// The error and its position.
     pub diagnostic: Diagnostic,
-    /// The environment variable that said it, if it was not the file.
+    /// The environment variable that caused it, if it was not the file.
     pub variable: Option<String>,
-    /// The file that it is in, if that is another one: of a module's source.
+    /// The file with the error, if it is another one, such as the source of a module.
     pub file: Option<PathBuf>,
 }
 
 impl ConfigError {
-    /// Errors about a file, as diagnostics alone have them; also for bundles.
+    /// Errors in a file or bundle without further information.
     pub fn invalid(file: Option<&Path>, diagnostics: Vec<Diagnostic>) -> Self {
         let problems = diagnostics.into_iter().map(|diagnostic| Problem {
             diagnostic,
@@ -116,9 +115,11 @@ impl ConfigError {
         Self::of(file, problems.collect())
     }
 
-    /// Errors whose places are looked up in the file by their pointers: for what is found long after it was read.
+    /// Errors that were found after loading. Their positions are looked up in the file by their pointers.
     pub(crate) fn placed(file: Option<&Path>, found: Vec<Diagnostic>) -> Self {
-        let tree = file.and_then(|file| read(file).ok());
+        // A pipe has already been read, and reading it again would block forever.
+        let again = file.filter(|file| file.is_file());
+        let tree = again.and_then(|file| read(file).ok());
         let placed = |d: Diagnostic| match &tree {
             Some(tree) => tree.diagnose(&d.pointer, d.detail),
             None => d,
@@ -126,7 +127,7 @@ impl ConfigError {
         Self::invalid(file, found.into_iter().map(placed).collect())
     }
 
-    /// Errors about a file and those beside it.
+    /// Errors in a file and the files that it refers to.
     pub(crate) fn of(file: Option<&Path>, mut problems: Vec<Problem>) -> Self {
         problems.sort_by(|a, b| {
             let place = |p: &Problem| p.diagnostic.span;
@@ -164,14 +165,14 @@ impl fmt::Display for Report<'_> {
     }
 }
 
-/// Finds and reads the configuration: `explicit` (`--config`), the file that `DGATE_CONFIG` names,
-/// `dgate.{yaml,yml,json,toml}` in the directory `cwd`, `/etc/dgate/dgate.yaml`; without any,
-/// [`Config::default_for_no_file`]. Variables of the environment override keys.
+/// Finds and loads the configuration. The first existing one of these is used: `explicit` (`--config`), the file in
+/// `DGATE_CONFIG`, `dgate.{yaml,yml,json,toml}` in the directory `cwd`, and `/etc/dgate/dgate.yaml`. Without a file,
+/// this returns [`Config::default_for_no_file`]. Environment variables override fields.
 ///
-/// An empty `cwd` is the working directory, and keeps names in messages short.
+/// An empty `cwd` means the working directory, and keeps file names in messages short.
 ///
 /// # Errors
-/// A file that was asked for and cannot be read, or everything that is wrong with what it says.
+/// An explicitly selected file cannot be read, or the configuration has errors.
 pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Loaded, ConfigError> {
     if let Some(path) = find(explicit, env, cwd) {
         return load_file(&path, env);
@@ -180,7 +181,7 @@ pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Lo
     finish(tree, None, not_empty(cwd), env, true)
 }
 
-/// The file that [`load`] would read. Those that were asked for by name need not exist.
+/// The file that [`load`] reads. Explicitly selected files need not exist.
 pub fn find(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Option<PathBuf> {
     let asked = explicit.or_else(|| {
         env.get("DGATE_CONFIG")
@@ -194,13 +195,13 @@ pub fn find(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Option<Pa
         .iter()
         .map(|name| cwd.join(name))
         .chain([PathBuf::from(SYSTEM)]);
-    // One that is there but cannot be looked at is an error to tell, not a file to pass over.
+    // A file that exists but is not accessible must be reported as an error and not skipped.
     candidates
         .into_iter()
         .find(|path| path.try_exists().unwrap_or(true))
 }
 
-/// Reads one configuration file, with overrides by the environment.
+/// Loads a configuration file, with overrides from the environment.
 ///
 /// # Errors
 /// As for [`load`].
@@ -208,15 +209,15 @@ pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> 
     finish(read(path)?, Some(path), base_dir(path), env, true)
 }
 
-/// Checks what [`read`] got from a file, without overrides: the file must be right by itself.
+/// Validates a tree from [`read`] without overrides, because the file must be valid on its own.
 ///
 /// # Errors
-/// Everything that is wrong with it.
+/// All errors in the file.
 pub fn check(path: &Path, tree: Node, env: &Environment) -> Result<Loaded, ConfigError> {
     finish(tree, Some(path), base_dir(path), env, false)
 }
 
-/// Makes what [`read`] got from a bundle complete: variables, and the texts of files that it names.
+/// Replaces the variables and file references in a bundle from [`read`].
 ///
 /// # Errors
 /// Variables that are not set, and files that cannot be read.
@@ -235,7 +236,7 @@ pub fn bundle(
     }
 }
 
-/// Adds the errors of places that have none yet.
+/// Adds errors at positions that have none yet.
 fn add_new(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic>) {
     for error in found {
         if errors.iter().all(|known| known.pointer != error.pointer) {
@@ -244,16 +245,25 @@ fn add_new(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic>) {
     }
 }
 
-/// Reads a file into a tree, by the format that its extension names, otherwise as YAML.
+/// Reads a file into a tree. The extension selects the format, and the default is YAML.
 ///
 /// # Errors
-/// It cannot be read, or is not of its format.
+/// The file cannot be read or parsed.
 pub fn read(path: &Path) -> Result<Node, ConfigError> {
-    let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
+    tree_of(path, &bytes_of(path)?)
+}
+
+/// The content of a file. A pipe can be read only once.
+pub(crate) fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
+    std::fs::read(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
-    })?;
-    let text = std::str::from_utf8(&bytes).map_err(|error| {
+    })
+}
+
+/// Parses the content of the file `path`, like [`read`].
+pub(crate) fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
+    let text = std::str::from_utf8(bytes).map_err(|error| {
         let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
         let span = Lines::new(&valid).span(valid.len());
         ConfigError::invalid(
@@ -265,9 +275,9 @@ pub fn read(path: &Path) -> Result<Node, ConfigError> {
         .map_err(|errors| ConfigError::invalid(Some(path), errors))
 }
 
-/// Whether a tree is a bundle of resources and not a configuration file.
+/// Whether a tree is a bundle and not a configuration file.
 pub fn looks_like_bundle(tree: &Node) -> bool {
-    // No bundle has one, however many of its lists stand beside it.
+    // Bundles never have a `version`.
     if tree.get("version").is_some() {
         return false;
     }
@@ -278,7 +288,7 @@ pub fn looks_like_bundle(tree: &Node) -> bool {
     }
 }
 
-/// Whether a tree of which no key is known was meant as a bundle.
+/// Whether a tree without any known key was probably meant as a bundle.
 fn is_misspelt_bundle(tree: &Node) -> bool {
     let Value::Map(entries) = &tree.value else {
         return false;
@@ -313,7 +323,7 @@ fn finish(
         tree.value = Value::Map(Vec::new());
     }
     if let Value::Map(sections) = &mut tree.value {
-        // `proxy:` with nothing below it but comments means the same as no `proxy`.
+        // `proxy:` followed only by comments has the same meaning as no `proxy`.
         sections.retain(|(_, section)| section.value != Value::Null);
     }
     let overrides = if overridable && matches!(tree.value, Value::Map(_)) {
@@ -333,8 +343,8 @@ fn finish(
     }
 
     let result = Config::from_node(&tree);
-    // A variable that is not set is no longer a problem where an override came in its place, and
-    // what is wrong with the text `${VAR}` itself is no problem of its own.
+    // An unset variable is not an error if an override has replaced its field. Errors about the text `${VAR}` itself
+    // are consequences of the unset variable.
     let mut unset: Vec<_> = unset
         .into_iter()
         .filter(|error| {
@@ -363,7 +373,7 @@ fn finish(
                     error.detail = format!("`{name}` belongs under `resources`");
                 }
             }
-            // What is wrong with the resources comes at the same time, as far as each shows it by itself.
+            // Errors in the resources are reported together with those in the settings, as far as possible.
             if let Some(resources) = tree.get("resources").filter(|n| n.value != Value::Null)
                 && let Err(found) = crate::resource::read_bundle(resources)
             {
@@ -400,15 +410,15 @@ fn finish(
     }
 }
 
-/// Whether `pointer` is `above` or something below it.
+/// Whether `pointer` equals `above` or is below it.
 fn is_below(pointer: &str, above: &str) -> bool {
     pointer
         .strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The variable that a problem came from: one that set the value or what holds it, or one that
-/// made the map that lacks something.
+/// The variable that caused a problem: it has set the value or one of its parents, or it has created the map in which a
+/// field is missing.
 fn variable_of<'a>(problem: &Diagnostic, overrides: &'a [(String, String)]) -> Option<&'a str> {
     let set = overrides
         .iter()
@@ -429,7 +439,7 @@ fn variable_of<'a>(problem: &Diagnostic, overrides: &'a [(String, String)]) -> O
     set.or_else(made).map(|(_, name)| name.as_str())
 }
 
-/// Sets what variables override. Returns the pointer that each has set, with its name.
+/// Applies the overrides. Returns the pointer and the variable name of each.
 fn apply_overrides(tree: &mut Node, env: &Environment) -> Vec<(String, String)> {
     let schema = schema_of::<Config>();
     let mut applied = Vec::new();
@@ -444,8 +454,8 @@ fn apply_overrides(tree: &mut Node, env: &Environment) -> Vec<(String, String)> 
     applied
 }
 
-/// What a variable's text means for the key at `path`: JSON, a plain string, or a list of strings
-/// between commas, whichever is first to be valid there.
+/// Interprets the text of a variable for the field at `path`: as JSON, as a string, or as a list of strings with
+/// commas. The first valid interpretation is used.
 fn interpret(text: &str, path: &[&str], schema: &Json) -> Node {
     let json = serde_json::from_str::<Json>(text)
         .ok()

@@ -1,11 +1,11 @@
-//! The configuration file: what it may say, and how a text becomes it.
+//! The configuration file: its types and how it is loaded.
 //!
-//! [`Config`] and the structs below it are the file's shape; their field docs are the user's
-//! manual. [`load()`] finds and reads a file. On the way there a text becomes a tree of values that
-//! know their places ([`parse`]), which one validator ([`validate()`]) checks as a whole, so that
-//! all errors come at once; the Admin API and plugins use the same two for what they take.
+//! [`Config`] and the structs below it define the structure of the file, and the documentation of their fields appears
+//! in the manual. [`load()`] finds and reads a file. The text is parsed to a tree with positions ([`parse`]), which one
+//! validator checks as a whole ([`validate()`]), so that all errors are reported together. The Admin API and plugins
+//! use the same two functions.
 //!
-//! Validation does no I/O: whether a file exists or a port is free is seen by whoever opens it.
+//! Validation does no I/O. Missing files and ports in use are reported when they are opened.
 //!
 //! ```
 //! use dgate::config::{Config, Format, parse};
@@ -13,20 +13,24 @@
 //! let tree = parse("version: 1\nproxy:\n  listen: :8080\n", Format::Yaml).expect("valid YAML");
 //! let config = Config::from_node(&tree).expect("valid configuration");
 //! assert_eq!(config.proxy.listen[0].port(), 8080);
-//! assert_eq!(config.admin.max_body.bytes(), 8 * 1024 * 1024);
+//! assert_eq!(config.admin.max_body.bytes(), 64 * 1024 * 1024);
 //! ```
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use dgate_core::units::{Duration, Limit, Size};
+use dgate_core::upstream::HeaderCase;
 use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 mod address;
 mod admin;
+#[cfg(feature = "admin")]
+mod cautions;
 mod checks;
+mod cluster;
 mod diagnostic;
 mod environment;
 mod files;
@@ -44,6 +48,7 @@ pub use address::{AddressError, LISTEN_FORMAT, ListenAddr, NETWORK_FORMAT, parse
 pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
+pub use cluster::{ClusterConfig, ClusterTlsConfig};
 pub use diagnostic::{Diagnostic, Span, Within, join, steps};
 pub(crate) use diagnostic::{shortened, told};
 pub use environment::Environment;
@@ -54,9 +59,13 @@ pub(crate) use files::{place_in, read_source};
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
+#[cfg(feature = "cli")]
+pub(crate) use load::{bytes_of, tree_of};
 pub use plugin_use::PluginUse;
 pub use tree::{Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, Value, parse};
 pub(crate) use validate::{NAME, TIME_FORMAT, is_name, nearest, parse_time, validate_hiding};
+#[cfg(feature = "cli")]
+pub(crate) use validate::{below, items, types};
 pub use validate::{schema_of, typed, typed_at, validate, validate_at};
 #[cfg(feature = "admin")]
 pub use write_yaml::to_yaml;
@@ -66,26 +75,28 @@ pub use write_yaml::to_yaml;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Config {
-    /// The version of the file's format. Always 1.
+    /// Version of the file format. Always 1.
     #[schemars(extend("const" = 1))]
     pub version: u32,
-    /// What this process is called.
+    /// Identity of this process.
     #[serde(default)]
     pub node: NodeConfig,
-    /// What is logged, and how.
+    /// Logging.
     #[serde(default)]
     pub log: LogConfig,
-    /// Where state is kept. Leave it out to keep everything in memory.
+    /// Storage on disk. Without it, all state is in memory.
     #[serde(default)]
     pub storage: Option<StorageConfig>,
-    /// The data plane: what clients connect to.
+    /// The cluster that this node belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterConfig>,
+    /// The proxy that clients connect to.
     #[serde(default)]
     pub proxy: ProxyConfig,
-    /// The control plane: the Admin API.
+    /// The Admin API.
     #[serde(default)]
     pub admin: AdminConfig,
-    /// Resources to apply at start and on SIGHUP, as one changeset: kinds in the plural, each a
-    /// list. Checked by the schemas of the resources.
+    /// Resources by kind, such as `routes` and `services`. They are applied at the start and on SIGHUP, as one change.
     #[serde(default)]
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
@@ -96,13 +107,14 @@ fn map_or_null(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl Default for Config {
-    /// What a file of nothing but `version: 1` says: everything in memory.
+    /// The configuration of a file that contains only `version: 1`. Everything is in memory.
     fn default() -> Self {
         Self {
             version: 1,
             node: NodeConfig::default(),
             log: LogConfig::default(),
             storage: None,
+            cluster: None,
             proxy: ProxyConfig::default(),
             admin: AdminConfig::default(),
             resources: None,
@@ -111,7 +123,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What holds without any configuration file: the defaults, with storage in `.dgate`.
+    /// The configuration without a file: the defaults, with storage in `.dgate`.
     pub fn default_for_no_file() -> Self {
         Self {
             storage: Some(StorageConfig::default()),
@@ -119,11 +131,10 @@ impl Config {
         }
     }
 
-    /// Checks a tree and turns it into a configuration.
+    /// Validates a tree and converts it to a configuration.
     ///
     /// # Errors
-    /// Everything that is wrong: first with the shape; then, if the shape is right, with what the
-    /// parts mean together.
+    /// All errors in the structure. If there are none, all errors in the combination of fields.
     pub fn from_node(node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let config = typed::<Self>(node)?;
         let errors = config.check(node);
@@ -135,15 +146,15 @@ impl Config {
     }
 }
 
-/// What this process is called.
+/// Identity of this process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct NodeConfig {
-    /// The number of this node, different for each node of a cluster. From 1.
+    /// Number of this node, unique in a cluster, from 1.
     #[schemars(range(min = 1))]
     pub id: u64,
-    /// Words that tell this node from others.
+    /// Labels of this node.
     pub tags: Vec<String>,
 }
 
@@ -156,16 +167,16 @@ impl Default for NodeConfig {
     }
 }
 
-/// What is logged, and how.
+/// Logging.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct LogConfig {
-    /// The least level that is logged.
+    /// Minimum log level.
     pub level: LogLevel,
-    /// How a line looks.
+    /// Log format.
     pub format: LogFormat,
-    /// Whether every exchange is logged, on a target of its own.
+    /// Writes an access record for each request.
     pub access: bool,
 }
 
@@ -179,27 +190,27 @@ impl Default for LogConfig {
     }
 }
 
-/// How grave a thing must be to be logged.
+/// Log level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 #[schemars(inline)]
 pub enum LogLevel {
-    /// Every step.
+    /// Each step.
     Trace,
-    /// A line per decision.
+    /// Decisions.
     Debug,
-    /// Lifecycle and configuration.
+    /// Start, stop and configuration changes.
     #[default]
     Info,
-    /// It works, but less well.
+    /// Problems that the gateway handles.
     Warn,
-    /// A person must act.
+    /// Somebody has to act.
     Error,
 }
 
 impl LogLevel {
-    /// The level's name, as tracing's filters have it.
+    /// The level's name in the filters of tracing.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Trace => "trace",
@@ -211,33 +222,33 @@ impl LogLevel {
     }
 }
 
-/// How a line of the log looks.
+/// Log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 #[schemars(inline)]
 pub enum LogFormat {
-    /// For people.
+    /// Text for people.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Where state is kept.
+/// Storage on disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct StorageConfig {
-    /// The directory, made if it is not there.
+    /// Directory. It is created if necessary.
     pub path: PathBuf,
-    /// How many revisions are kept to look at and roll back to.
+    /// Number of revisions that are kept.
     #[schemars(range(min = 1))]
     pub history: u64,
-    /// How long to wait at start for another process to leave the directory.
+    /// Maximum time to wait at the start for another process to unlock the directory.
     pub lock_timeout: Duration,
-    /// The file with the key that sensitive fields are encrypted with, relative to the configuration file. Made on
-    /// the first start, by default as `secret.key` in `path`. `DGATE_SECRET_KEY` holds the key itself and wins.
+    /// File with the key that encrypts sensitive fields, relative to the configuration file. The first start creates
+    /// it, by default as `secret.key` in `path`. If `DGATE_SECRET_KEY` has a key, that is used instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_key_file: Option<PathBuf>,
 }
@@ -247,45 +258,48 @@ impl Default for StorageConfig {
         Self {
             path: PathBuf::from(".dgate"),
             history: 1000,
-            // As long as a predecessor may drain by default, so that a restart overlaps.
+            // The same as the default of `shutdown_timeout`, so that an overlapping restart works.
             lock_timeout: Duration::from_secs(30),
             secret_key_file: None,
         }
     }
 }
 
-/// The data plane: what clients connect to.
+/// The proxy that clients connect to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ProxyConfig {
-    /// Where HTTP is served: one address or a list. May be empty if `tls` listens.
+    /// Address for HTTP, or a list. It can be empty if `tls` has an address.
     #[serde(deserialize_with = "address::one_or_many")]
     #[schemars(schema_with = "address::one_or_many_schema")]
     pub listen: Vec<ListenAddr>,
-    /// Where HTTPS is served.
+    /// Addresses and default certificate for HTTPS.
     pub tls: Option<ProxyTlsConfig>,
-    /// How many threads serve. 0 means one per core.
+    /// Number of worker threads. 0 means one per core.
     pub workers: usize,
-    /// Plugins that every exchange passes, before those of namespaces, services and routes.
+    /// Plugins for every route, before those of namespaces, services and routes.
     pub plugins: Vec<PluginUse>,
-    /// The name of this gateway in `Via`, where it also recognizes requests that come round again.
+    /// Name of this gateway in `Via`, which also detects loops.
     #[schemars(extend(
         "pattern" = "^[!#$%&'*+.^_`|~0-9A-Za-z:-]+$",
         "x-expect" = "a name without spaces"
     ))]
     pub via: Option<String>,
-    /// Whether a client is told what a module threw. For development.
+    /// Spelling of header names in HTTP/1 responses. `title` (`Content-Length`) is for old clients.
+    pub header_case: HeaderCase,
+    /// Sends the errors of modules to clients. For development.
     pub expose_module_errors: bool,
-    /// Networks whose `X-Forwarded-*` headers are believed: `10.0.0.0/8`, or single addresses.
+    /// Networks or single addresses whose `X-Forwarded-*` headers are trusted, such as `10.0.0.0/8`.
     #[serde(deserialize_with = "address::networks")]
     #[schemars(schema_with = "address::networks_schema")]
     pub trusted_proxies: Vec<IpNet>,
-    /// What a client may use of the gateway.
+    /// Limits for clients.
     pub limits: LimitsConfig,
-    /// How long a shutdown waits for exchanges in flight.
+    /// Maximum time for requests in flight during a shutdown.
     pub shutdown_timeout: Duration,
-    /// Headers added to every proxied response.
+    /// Headers for every response. They replace those of the upstream, but `Set-Cookie`, `Vary`, `Link` and
+    /// `Server-Timing` are added to them.
     #[schemars(schema_with = "headers_schema")]
     pub response_headers: BTreeMap<String, String>,
 }
@@ -313,59 +327,72 @@ impl Default for ProxyConfig {
             workers: 0,
             plugins: Vec::new(),
             via: None,
+            header_case: HeaderCase::default(),
             expose_module_errors: false,
             trusted_proxies: Vec::new(),
             limits: LimitsConfig::default(),
-            // What Kubernetes leaves between SIGTERM and SIGKILL.
+            // The time that Kubernetes allows between SIGTERM and SIGKILL.
             shutdown_timeout: Duration::from_secs(30),
             response_headers: BTreeMap::new(),
         }
     }
 }
 
-/// Where HTTPS is served, and the certificate for names that no domain has one for.
+/// Addresses and default certificate for HTTPS.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ProxyTlsConfig {
-    /// One address or a list.
+    /// Address for HTTPS, or a list.
     #[serde(deserialize_with = "address::one_or_many")]
     #[schemars(schema_with = "address::one_or_many_schema")]
     pub listen: Vec<ListenAddr>,
-    /// The default certificate with its chain, in PEM, for names that no domain has one for. Relative to the
-    /// configuration file. Without one, such names are refused.
+    /// File with the default certificate and its chain in PEM, relative to the configuration file. It is used for hosts
+    /// without a domain that has a certificate. Without it, their handshake fails.
     #[serde(default)]
     pub cert_file: Option<PathBuf>,
-    /// The private key of `cert_file`, in PEM. Relative to the configuration file.
+    /// File with the private key of `cert_file` in PEM, relative to the configuration file.
     #[serde(default)]
     pub key_file: Option<PathBuf>,
-    /// Makes a certificate at each start when there is no `cert_file`: for trials, since no client trusts it.
+    /// Creates a self-signed certificate at each start if there is no `cert_file`. For tests only, since no client
+    /// trusts it.
     #[serde(default)]
     pub self_signed: bool,
 }
 
-/// What a client may use of the gateway. `none` takes a limit away where it may be.
+/// Limits for clients. `none` removes a limit where that is possible.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct LimitsConfig {
-    /// The bytes of all header lines of a request; above it 431.
+    /// Maximum size of all request headers; above it 431.
     pub max_header_bytes: Size,
-    /// The header lines of a request; above it 431.
+    /// Maximum number of request headers; above it 431.
     #[schemars(range(min = 1))]
     pub max_headers: u32,
-    /// The bytes of the request target; above it 414.
+    /// Maximum length of the request target; above it 414.
     pub max_uri: Size,
-    /// The bytes of a request body, unless its route says otherwise; above it 413.
+    /// Maximum size of a request body, if the route has no `max_body`; above it 413.
     pub max_body: Limit<Size>,
-    /// How long the head of a request may take from its first byte on.
+    /// Maximum size of a request body that a module or plugin reads into memory; above it 413. Default: the route's
+    /// `max_body` if it has one, then `proxy.limits.max_body` if you changed it, otherwise 10MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_buffered_body: Option<Limit<Size>>,
+    /// Maximum time for a request head, from its first byte on.
     pub header_timeout: Limit<Duration>,
-    /// How long a connection may stay without a request, and an answer without being read.
+    /// Maximum time that a connection is idle, or that a client does not read its response.
     pub idle_timeout: Limit<Duration>,
-    /// Connections at one time.
+    /// Maximum number of connections.
     pub max_connections: Limit<u32>,
-    /// Connections at one time from one address.
+    /// Maximum number of connections per client address.
     pub max_connections_per_ip: Limit<u32>,
+}
+
+impl LimitsConfig {
+    /// The default of `max_body`. It is above the size of images and backups, because streaming needs no memory.
+    pub(crate) const MAX_BODY: Size = Size::mib(64 * 1024);
+    /// The default of `max_buffered_body` where no `max_body` is set.
+    pub(crate) const MAX_BUFFERED_BODY: Size = Size::mib(10);
 }
 
 impl Default for LimitsConfig {
@@ -374,9 +401,11 @@ impl Default for LimitsConfig {
             max_header_bytes: Size::kib(64),
             max_headers: 100,
             max_uri: Size::kib(16),
-            max_body: Limit::Of(Size::mib(10)),
-            header_timeout: Limit::Of(Duration::from_secs(10)),
-            // Above the 60 s that load balancers in front keep idle connections by default.
+            max_body: Limit::Of(Self::MAX_BODY),
+            max_buffered_body: None,
+            // The same as in nginx. A client with 14 KB of cookies and a connection of 1 KB/s is legitimate.
+            header_timeout: Limit::Of(Duration::from_secs(60)),
+            // Longer than the default of load balancers, which keep idle connections for 60 s.
             idle_timeout: Limit::Of(Duration::from_secs(75)),
             max_connections: Limit::Of(65536),
             max_connections_per_ip: Limit::None,

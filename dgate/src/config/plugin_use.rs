@@ -1,4 +1,4 @@
-//! The use of a plugin: an entry of `plugins` in the configuration file and in resources.
+//! An entry of `plugins` in the configuration file or in a resource.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PluginUse {
-    /// The plugin's name.
+    /// Name of the plugin.
     #[schemars(length(min = 1))]
     pub name: String,
-    /// Its configuration, checked by the plugin's own schema. Empty if left out.
-    #[serde(default = "empty")]
+    /// Configuration of the plugin, as described by its schema. Empty by default.
+    #[serde(default = "empty", deserialize_with = "null_as_empty")]
     #[schemars(schema_with = "map")]
     pub config: serde_json::Value,
 }
 
 impl PluginUse {
-    /// The use of a plugin with this configuration.
+    /// A plugin with this configuration.
     pub fn new(name: impl Into<String>, config: serde_json::Value) -> Self {
         Self {
             name: name.into(),
@@ -31,6 +31,10 @@ fn empty() -> serde_json::Value {
     serde_json::Value::Object(serde_json::Map::new())
 }
 
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<serde_json::Value, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_else(empty))
+}
+
 fn map(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "object" })
+    json_schema!({ "type": ["object", "null"] })
 }

@@ -1,4 +1,4 @@
-//! What the whole file may say, and what it means when it says nothing.
+//! Tests of the whole configuration file and its defaults.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn read(text: &str) -> Result<Config, Vec<Diagnostic>> {
 }
 
 #[test]
-fn the_manuals_example_is_the_defaults() {
+fn example_in_the_manual_shows_the_defaults() {
     let text = r#"
 version: 1
 node: { id: 1, tags: [] }
@@ -19,10 +19,10 @@ proxy:
   plugins: []
   expose_module_errors: false
   trusted_proxies: []
-  limits: { max_header_bytes: 64KiB, max_headers: 100, max_uri: 16KiB, max_body: 10MiB, header_timeout: 10s, idle_timeout: 75s, max_connections: 65536, max_connections_per_ip: none }
+  limits: { max_header_bytes: 64KiB, max_headers: 100, max_uri: 16KiB, max_body: 64GiB, header_timeout: 60s, idle_timeout: 75s, max_connections: 65536, max_connections_per_ip: none }
   shutdown_timeout: 30s
   response_headers: {}
-admin: { listen: "127.0.0.1:9080", auth: { type: none }, allow: [], watch_only: false, max_body: 8MiB }
+admin: { listen: "127.0.0.1:9080", auth: { type: none }, allow: [], watch_only: false, max_body: 64MiB }
 resources: null
 "#;
     assert_eq!(read(text).unwrap(), Config::default_for_no_file());
@@ -30,7 +30,7 @@ resources: null
 }
 
 #[test]
-fn configurations_survive_the_way_to_json_and_back() {
+fn configurations_survive_a_json_round_trip() {
     let text = r#"
 version: 1
 proxy:
@@ -52,7 +52,7 @@ resources: { namespaces: [{ name: a }] }
 }
 
 #[test]
-fn what_cannot_work_together_is_refused() {
+fn rejects_conflicting_settings() {
     for (text, pointer, place) in [
         (
             "version: 1\nadmin:\n  listen: :9080\n",

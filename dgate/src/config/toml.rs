@@ -1,4 +1,4 @@
-//! TOML text to a [`Node`] tree, with the places that toml_edit keeps.
+//! Parses TOML to a [`Node`] tree, with the positions from toml_edit.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use toml_edit::{Document, Item, TableLike};
 use super::diagnostic::{Diagnostic, Lines, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Value, too_deep};
 
-/// Reads a TOML text; see [`super::parse`]. Dates become strings.
+/// Parses a TOML text, see [`super::parse`]. Dates become strings.
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     let lines = Lines::new(text);
     let document = Document::parse(text).map_err(|error| {
@@ -35,13 +35,12 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// The place of a range, or of the thing above where a table has none of its own, such as `a`
-    /// in `a.b = 1`.
+    /// The position of a range. Tables without their own position, such as `a` in `a.b = 1`, get that of their parent.
     fn span(&self, range: Option<Range<usize>>, above: Span) -> Span {
         range.map_or(above, |range| self.lines.span(range.start))
     }
 
-    /// `None`: nested too deep, and said so.
+    /// Returns `None` and adds an error if the nesting is too deep.
     fn table(
         &mut self,
         table: &dyn TableLike,
@@ -143,7 +142,7 @@ mod tests {
         [proxy.tls]\nlisten = true\n[[plugins]]\nname = \"x\"\n[[plugins]]\nconfig = { a = 1979-05-27, \"é\" = 2 }\n";
 
     #[test]
-    fn reads_what_toml_has() {
+    fn parses_all_toml_values() {
         assert_eq!(
             parse(TEXT).unwrap().to_json(),
             json!({
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_places() {
+    fn records_positions() {
         let tree = parse(TEXT).unwrap();
         for (pointer, value, key) in [
             ("/version", (1, 11), (1, 1)),
@@ -183,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_places() {
+    fn errors_have_positions() {
         for (text, place, part) in [
             ("a = 1\nb = \n", (2, 5), "invalid TOML"),
             ("a = 1\na = 2\n", (2, 1), "duplicate key"),

@@ -1,5 +1,5 @@
-//! The value tree: what YAML, JSON and TOML texts become before anything is checked. Every value
-//! and every key knows its place in the text.
+//! The value tree, to which YAML, JSON and TOML texts are parsed before validation. Every value and every key has its
+//! position in the text.
 //!
 //! ```
 //! use dgate::config::{Format, Span, parse};
@@ -13,54 +13,54 @@ use std::path::Path;
 
 use super::diagnostic::{Diagnostic, Span, shortened, steps};
 
-/// How deep lists and maps may nest: recursion over a tree needs no other bound.
+/// Maximum nesting of lists and maps. It also limits recursion over a tree.
 pub const MAX_DEPTH: usize = 64;
 
-/// How deep free data within a resource may nest: so much less that it can be read again from a bundle in a
-/// configuration file, whatever that has around it (six levels at most).
+/// Maximum nesting of free data in a resource. It is lower, so that the data can also be part of a bundle in a
+/// configuration file, which adds up to six levels.
 pub const MAX_DATA_DEPTH: usize = MAX_DEPTH - 8;
 
-/// A value and where it starts.
+/// A value and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// Where the value starts in its text.
+    /// The start of the value in its text.
     pub span: Span,
     /// The value.
     pub value: Value,
 }
 
-/// What a [`Node`] holds: JSON's types, with integers apart from other numbers.
+/// The value of a [`Node`]: the JSON types, with separate integers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Nothing.
+    /// Null.
     Null,
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// An integer of 64 bits.
+    /// A signed 64-bit integer.
     Int(i64),
-    /// An integer above `i64::MAX`.
+    /// An integer greater than `i64::MAX`.
     UInt(u64),
-    /// Any other number, always finite.
+    /// Another number. Always finite.
     Float(f64),
-    /// Text.
+    /// A string.
     String(String),
-    /// A sequence.
+    /// A list.
     List(Vec<Node>),
-    /// Entries in the order of the text, each key once.
+    /// A map with unique keys, in the order of the text.
     Map(Vec<(Key, Node)>),
 }
 
-/// The key of a map's entry.
+/// The key of a map entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key {
-    /// The key.
+    /// The text of the key.
     pub text: String,
-    /// Where it starts.
+    /// Its position.
     pub span: Span,
 }
 
 impl Node {
-    /// A node that has no place in a text.
+    /// A node without a position.
     pub const fn new(value: Value) -> Self {
         Self {
             span: Span::NONE,
@@ -68,12 +68,12 @@ impl Node {
         }
     }
 
-    /// The entry `key`, if this is a map that has it.
+    /// The value of an entry, if this is a map that contains it.
     pub fn get(&self, key: &str) -> Option<&Node> {
         self.entry(key).map(|(_, node)| node)
     }
 
-    /// The entry `key` with its key, if this is a map that has it.
+    /// The key and the value of an entry, if this is a map that contains it.
     pub fn entry(&self, key: &str) -> Option<(&Key, &Node)> {
         let Value::Map(entries) = &self.value else {
             return None;
@@ -84,7 +84,7 @@ impl Node {
             .map(|(k, node)| (k, node))
     }
 
-    /// The node at a JSON pointer (RFC 6901) below this one; the empty pointer is this one.
+    /// The node at a JSON pointer (RFC 6901) relative to this one. The empty pointer means this node.
     pub fn at(&self, pointer: &str) -> Option<&Node> {
         steps(pointer).try_fold(self, |node, step| match &node.value {
             Value::List(items) => items.get(step.parse::<usize>().ok()?),
@@ -92,7 +92,7 @@ impl Node {
         })
     }
 
-    /// An error at `pointer`, with the place of what is there or of the nearest thing above it.
+    /// An error at `pointer`, with the position of the node there or of its nearest existing parent.
     pub fn diagnose(&self, pointer: &str, detail: impl Into<String>) -> Diagnostic {
         let mut above = pointer;
         let span = loop {
@@ -105,7 +105,7 @@ impl Node {
         Diagnostic::new(pointer, span, detail)
     }
 
-    /// The text, if this is one.
+    /// The string, if this is one.
     pub fn as_str(&self) -> Option<&str> {
         match &self.value {
             Value::String(text) => Some(text),
@@ -113,7 +113,7 @@ impl Node {
         }
     }
 
-    /// Sets the value at `path`, making maps of what is missing or in the way.
+    /// Sets the value at `path`. Missing parents and parents of another type are replaced with maps.
     pub(crate) fn set(&mut self, path: &[&str], node: Node) {
         let Some((step, rest)) = path.split_first() else {
             *self = node;
@@ -141,7 +141,7 @@ impl Node {
         }
     }
 
-    /// The same as plain JSON.
+    /// Converts the tree to plain JSON.
     pub fn to_json(&self) -> serde_json::Value {
         use serde_json::Value as Json;
         match &self.value {
@@ -161,7 +161,7 @@ impl Node {
         }
     }
 
-    /// A tree without places, for values that did not come from a text.
+    /// A tree without positions, for values that do not come from a text.
     pub fn from_json(json: &serde_json::Value) -> Self {
         use serde_json::Value as Json;
         Self::new(match json {
@@ -187,13 +187,13 @@ impl Node {
 }
 
 impl Value {
-    /// A number as it stands in a text. An integer that 64 bits do not hold would become another one without a word.
+    /// Checks a number against its text. An integer that exceeds 64 bits would otherwise silently get another value.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The error message.
     pub(crate) fn written(self, text: &str) -> Result<Self, String> {
         match self {
-            // JSON has a zero below zero, which is no integer either.
+            // `-0` is a floating-point number in JSON, although it looks like an integer.
             Self::Float(n) if n != 0.0 && !text.contains(['.', 'e', 'E']) => Err(format!(
                 "the integer `{}` is beyond 64 bits: write it as text, in quotes",
                 shortened(text)
@@ -202,7 +202,7 @@ impl Value {
         }
     }
 
-    /// A number of JSON; integers stay integers as far as 64 bits go.
+    /// Converts a JSON number. Integers of up to 64 bits stay integers.
     pub(crate) fn from_number(number: &serde_json::Number) -> Self {
         if let Some(n) = number.as_i64() {
             Self::Int(n)
@@ -214,7 +214,7 @@ impl Value {
     }
 }
 
-/// The formats that files come in.
+/// The file formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// YAML 1.2, core schema.
@@ -226,7 +226,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that a file's extension names: `yaml`, `yml`, `json` or `toml`.
+    /// The format for the extension of a file: `yaml`, `yml`, `json` or `toml`.
     pub fn from_path(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "yaml" | "yml" => Some(Self::Yaml),
@@ -237,11 +237,10 @@ impl Format {
     }
 }
 
-/// Reads a text into a tree.
+/// Parses a text to a tree.
 ///
 /// # Errors
-/// Every error that can be told from here: the first one of syntax, or all duplicate keys and
-/// values that JSON does not have. An empty YAML text is null.
+/// The first syntax error, or all duplicate keys and all values that JSON does not support. An empty YAML text is null.
 pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     match format {
@@ -251,7 +250,7 @@ pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     }
 }
 
-/// The error for a second entry of one key.
+/// The error for a duplicate key.
 pub(crate) fn duplicate(pointer: &str, key: &Key, first: Span) -> Diagnostic {
     let detail = format!("duplicate key `{}`, first given at {first}", key.text);
     Diagnostic::new(
@@ -261,7 +260,7 @@ pub(crate) fn duplicate(pointer: &str, key: &Key, first: Span) -> Diagnostic {
     )
 }
 
-/// The error for a document that nests deeper than [`MAX_DEPTH`].
+/// The error for a document whose nesting exceeds [`MAX_DEPTH`].
 pub(crate) fn too_deep(span: Span) -> Diagnostic {
     Diagnostic::new("", span, format!("nested deeper than {MAX_DEPTH} levels"))
 }
@@ -272,13 +271,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn json_survives_the_way_there_and_back() {
+    fn json_survives_a_round_trip() {
         let value = json!({"a": [1, -2, u64::MAX, 1.5, "x", null, true], "b/c": {"~": {}}});
         assert_eq!(Node::from_json(&value).to_json(), value);
     }
 
     #[test]
-    fn nodes_are_found_by_pointer() {
+    fn finds_nodes_by_pointer() {
         let tree = Node::from_json(&json!({"a": [{"b/c": 1}], "": 2}));
         for (pointer, found) in [
             ("/a/0/b~1c", Some(json!(1))),
@@ -292,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn diagnoses_what_is_absent_at_what_is_above() {
+    fn errors_about_missing_values_have_the_position_of_the_parent() {
         let tree = parse("a:\n  b: 1\n", Format::Yaml).expect("valid");
         assert_eq!(tree.diagnose("/a/b", "").span, Some(Span::new(2, 6)));
         assert_eq!(tree.diagnose("/a/c/d", "").span, Some(Span::new(2, 3)));
@@ -300,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_go_by_extension() {
+    fn selects_the_format_by_extension() {
         for (path, format) in [
             ("dgate.yaml", Some(Format::Yaml)),
             ("a/b.YML", Some(Format::Yaml)),

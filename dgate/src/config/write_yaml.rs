@@ -1,5 +1,4 @@
-//! JSON values as YAML text, for people and for files: what `export` and `dgate get -o yaml` give out. Floor 5, next
-//! to the reader that takes it back.
+//! Writes JSON values as YAML, for `export` and `dgate get -o yaml`. Floor 5, beside the matching parser.
 //!
 //! ```
 //! use dgate::config::{Format, parse, to_yaml};
@@ -13,18 +12,17 @@
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// The fields that name a thing: they come first in a map, as people write them. All others are in the order of the
-/// alphabet.
+/// Fields with names, which come first in a map. All others are in alphabetical order.
 const NAMES: [&str; 4] = ["namespace", "collection", "name", "id"];
 
-/// Writes a value as one YAML document, which [`super::parse`] reads as the same value.
+/// Writes a value as one YAML document, which [`super::parse`] parses to the same value.
 ///
-/// Texts of several lines are block scalars. Whatever a reader of YAML 1.1 or 1.2 could take for something other than
-/// text (`yes`, `1e3`, `~`) stands in quotes. Nesting deeper than [`super::MAX_DEPTH`] is written and not read again.
+/// Multi-line strings are block scalars. Strings that a YAML 1.1 or 1.2 parser could interpret as another type (`yes`,
+/// `1e3`, `~`) are quoted. Values whose nesting exceeds [`super::MAX_DEPTH`] are written, but cannot be parsed again.
 pub fn to_yaml(value: &Value) -> String {
     let options = serde_saphyr::ser_options! {
         compact_list_indent: false,
-        // Texts of one line stay on it, as `grep` and `diff` want it.
+        // Strings without line breaks stay on one line, which is better for `grep` and `diff`.
         folded_wrap_chars: usize::MAX,
     };
     let text = serde_saphyr::to_string_with_options(&Ordered(value), options);
@@ -35,7 +33,7 @@ pub fn to_yaml(value: &Value) -> String {
     text
 }
 
-/// A value whose maps begin with what names them.
+/// A value whose maps start with the names.
 struct Ordered<'a>(&'a Value);
 
 impl Serialize for Ordered<'_> {
@@ -67,7 +65,7 @@ mod tests {
         }
     }
 
-    /// A text in every place where one can stand.
+    /// A value with the text at every possible position.
     fn places(text: &str) -> Value {
         json!({
             "value": text, text: "key", "list": [text, [text, {"in": text}]],
@@ -76,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_looks_like_something_else_stays_text() {
+    fn ambiguous_strings_stay_strings() {
         for text in [
             "",
             " ",
@@ -183,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_several_lines_survive() {
+    fn multi_line_strings_survive() {
         for text in [
             "\n",
             "\n\n",
@@ -259,21 +257,21 @@ mod tests {
     }
 
     #[test]
-    fn what_names_a_thing_comes_first() {
+    fn names_come_first() {
         let value = json!({"groups": [{"b": 1, "name": "c"}], "name": "x", "namespace": "z"});
         let wanted = "namespace: z\nname: x\ngroups:\n  - name: c\n    b: 1\n";
         assert_eq!(to_yaml(&value), wanted);
     }
 
     #[test]
-    fn texts_at_random_survive() {
+    fn random_strings_survive() {
         let pieces = [
             "a", "b c", " ", "  ", "\n", "\n\n", "\t", "\r", ":", ": ", " #", "#", "-", "- ", "'",
             "\"", "\\", "|", ">", "{", "}", "[", "]", ",", "&", "*", "!", "%", "@", "`", "?", "~",
             "0", "1", "e", ".", "é", "\u{85}", "\u{2028}", "\u{feff}", "\u{0}", "---", "...",
             "null", "true", "<<", "=",
         ];
-        // A generator of its own keeps the failures of this test the same in each run.
+        // A fixed seed makes failures reproducible.
         let mut seed = 7_u64;
         let mut next = |below: usize| {
             seed = seed

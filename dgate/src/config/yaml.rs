@@ -1,5 +1,5 @@
-//! YAML text to a [`Node`] tree: one document, the core schema of YAML 1.2, with anchors, aliases
-//! and merge keys (`<<`). What aliases may expand to is bounded.
+//! Parses YAML to a [`Node`] tree: one document with the core schema of YAML 1.2, anchors, aliases and merge keys
+//! (`<<`). The expansion of aliases is limited.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -9,14 +9,14 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 use super::diagnostic::{Diagnostic, Span, join};
 use super::tree::{Key, MAX_DEPTH, Node, Value, duplicate, too_deep};
 
-/// What all aliases of a document together may copy, in bytes of text plus [`NODE_WEIGHT`] a node:
-/// more than any bundle repeats, and nothing a machine would feel.
+/// Maximum amount of data that the aliases of a document may copy: the bytes of all strings, plus [`NODE_WEIGHT`] per
+/// node. More than any real bundle needs, but harmless for the machine.
 const MAX_ALIASED: usize = 16 * 1024 * 1024;
 
-/// What a node counts towards [`MAX_ALIASED`], besides its text.
+/// The size of a node for [`MAX_ALIASED`], without its text.
 const NODE_WEIGHT: usize = 64;
 
-/// Reads a YAML text; see [`super::parse`].
+/// Parses a YAML text, see [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     let mut build = Build::default();
     let mut documents = 0;
@@ -43,7 +43,7 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
                     Err(Diagnostic::new(
                         "",
                         span,
-                        "more than one YAML document, only one is read",
+                        "the file has more than one YAML document, but only one is supported",
                     ))
                 } else {
                     Ok(())
@@ -73,7 +73,7 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
     }
 }
 
-/// The tree so far. Errors that leave the events in step are collected, others end the parse.
+/// The unfinished tree. Errors are collected if parsing can continue after them.
 #[derive(Default)]
 struct Build {
     root: Option<Node>,
@@ -83,19 +83,19 @@ struct Build {
     errors: Vec<Diagnostic>,
 }
 
-/// A list or map that has begun.
+/// An open list or map.
 struct Open {
     node: Node,
     anchor: usize,
-    /// Levels below this one.
+    /// Number of levels below this one.
     depth: usize,
-    /// A map's key that waits for its value.
+    /// The key of a map that waits for its value.
     key: Option<Key>,
-    /// Whether that key is the merge key.
+    /// Whether that key is a merge key.
     merge: bool,
-    /// Values of merge keys, to be added when the map ends.
+    /// The values of merge keys, which are added at the end of the map.
     merged: Vec<Node>,
-    /// Where each key of a map was first given.
+    /// The position of the first occurrence of each key.
     seen: HashMap<String, Span>,
 }
 
@@ -138,7 +138,7 @@ impl Build {
             return Err(Diagnostic::new(
                 "",
                 span,
-                "an alias inside the value that it stands for",
+                "an alias inside the value that it refers to",
             ));
         };
         self.aliased += anchored.weight;
@@ -190,7 +190,7 @@ impl Build {
         self.add(Node { span, value }, anchor, 0)
     }
 
-    /// Puts a finished value, `depth` levels deep, where it belongs.
+    /// Adds a finished value with `depth` levels to the current list or map.
     fn add(&mut self, node: Node, anchor: usize, depth: usize) -> Result<(), Diagnostic> {
         self.no_key_due(node.span)?;
         self.remember(&node, anchor, depth);
@@ -231,7 +231,7 @@ impl Build {
         above.is_some_and(|o| o.key.is_none() && matches!(o.node.value, Value::Map(_)))
     }
 
-    /// Refuses a list or map in the place of a key.
+    /// Rejects a list or map as a key.
     fn no_key_due(&self, span: Span) -> Result<(), Diagnostic> {
         if self.key_due() {
             return Err(Diagnostic::new(self.pointer(), span, "a key must be text"));
@@ -250,8 +250,8 @@ impl Build {
         }
     }
 
-    /// Adds the entries of a merge key's value that the map does not have. The map's own win, and
-    /// in a list of maps the earlier.
+    /// Adds the missing entries from a merge key's value. The map's own entries take precedence, and so do earlier maps
+    /// in a list.
     fn merge(&mut self, into: &mut Open, source: Node) {
         let sources = match source.value {
             Value::List(items) => items,
@@ -262,7 +262,7 @@ impl Build {
         };
         for source in sources {
             let Value::Map(more) = source.value else {
-                let detail = "a merge key `<<` takes a map or a list of maps";
+                let detail = "the value of a merge key `<<` must be a map or a list of maps";
                 self.errors.push(Diagnostic::new("", source.span, detail));
                 continue;
             };
@@ -275,7 +275,7 @@ impl Build {
         }
     }
 
-    /// The pointer of what is being read.
+    /// The pointer of the current value.
     fn pointer(&self) -> String {
         self.open.iter().fold(String::new(), |pointer, open| {
             match (&open.node.value, &open.key) {
@@ -297,7 +297,7 @@ fn weight(node: &Node) -> usize {
         }
 }
 
-/// A scalar's value by its tag, or else by the core schema if it is plain (YAML 1.2.2, 10.3.2).
+/// The value of a scalar according to its tag, or to the core schema if it is plain (YAML 1.2.2, 10.3.2).
 fn resolve(text: &str, plain: bool, tag: Option<&Tag>) -> Result<Value, String> {
     let wanted = match tag {
         None if plain => return core(text),
@@ -317,11 +317,11 @@ fn resolve(text: &str, plain: bool, tag: Option<&Tag>) -> Result<Value, String> 
         | ("bool", value @ Value::Bool(_))
         | ("int", value @ (Value::Int(_) | Value::UInt(_)))
         | ("float", value @ (Value::Float(_) | Value::Int(_) | Value::UInt(_))) => Ok(value),
-        _ => Err(format!("`{text}` is no value of the tag `!!{wanted}`")),
+        _ => Err(format!("invalid value `{text}` for the tag `!!{wanted}`")),
     }
 }
 
-/// A plain scalar's value by the core schema.
+/// The value of a plain scalar in the core schema.
 fn core(text: &str) -> Result<Value, String> {
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
@@ -341,7 +341,7 @@ fn number(text: &str) -> Option<Value> {
         return Some(Value::Float(f64::NAN));
     }
     let radix = |digits: &str, radix| {
-        // Rust's parser would also take a sign here.
+        // Rust's parser would also accept a sign here.
         let first = digits.chars().next()?.is_digit(radix);
         let n = first.then(|| u64::from_str_radix(digits, radix).ok())??;
         Some(i64::try_from(n).map_or(Value::UInt(n), Value::Int))
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_follow_the_core_schema() {
+    fn parses_scalars_with_the_core_schema() {
         for (text, value) in [
             ("null", json!(null)),
             ("~", json!(null)),
@@ -436,13 +436,13 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_places() {
+    fn records_positions() {
         let tree = parse("version: 1\nproxy:\n  listen: [a, é, \"b\"]\n  tls:\n    x: |\n      text\nlog: { level: info }\nlist:\n- a: 1\n-\n  - 2\n").unwrap();
         for (pointer, value, key) in [
             ("/version", (1, 10), (1, 1)),
             ("/proxy", (3, 3), (2, 1)),
             ("/proxy/listen", (3, 11), (3, 3)),
-            ("/proxy/tls/x", (6, 7), (5, 5)), // where a block's text begins, not its `|`,
+            ("/proxy/tls/x", (6, 7), (5, 5)), // the start of the block's text, not its `|`,
             ("/log", (7, 6), (7, 1)),
             ("/log/level", (7, 15), (7, 8)),
             ("/list", (9, 3), (8, 1)),
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_and_merge_keys() {
+    fn expands_aliases_and_merge_keys() {
         for (text, value) in [
             ("a: &x [1]\nb: *x\n", json!({"a": [1], "b": [1]})),
             ("a: &x s\nb: { *x : 1 }\n", json!({"a": "s", "b": {"s": 1}})),
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_places() {
+    fn errors_have_positions() {
         let deep = format!("{}{}", "[".repeat(65), "]".repeat(65));
         for (text, place, part) in [
             (
@@ -498,7 +498,11 @@ mod tests {
             ("a: .nan\n", (1, 4), "finite"),
             ("a: 1e999\n", (1, 4), "finite"),
             ("a: !env X\n", (1, 4), "unknown tag `!env`"),
-            ("a: !!int x\n", (1, 4), "no value of the tag `!!int`"),
+            (
+                "a: !!int x\n",
+                (1, 4),
+                "invalid value `x` for the tag `!!int`",
+            ),
             ("a: &x [*x]\n", (1, 8), "an alias inside"),
             ("a: *nope\n", (1, 4), "unknown anchor"),
             ("? [1]\n: 2\n", (1, 3), "a key must be text"),
@@ -543,7 +547,7 @@ mod tests {
         );
         assert!(parse(&text).is_err());
 
-        // Nesting through aliases counts too.
+        // Nesting through aliases also counts.
         let mut nested = "a0: &a0 [x]\n".to_owned();
         for i in 1..40 {
             nested += &format!("a{i}: &a{i} [[*a{}]]\n", i - 1);

@@ -1,92 +1,176 @@
-//! The only way to change anything: floor 8. A [`ChangeSet`] is validated as a whole against the current
-//! state, committed as a whole, numbered, compiled and swapped in; nothing half-applies.
+//! The only module that changes the state. Floor 9. [`Control::apply`] takes every change through the same steps:
+//!
+//! 1. **Plan**: the [`Ledger`] computes the new state from the [`ChangeSet`]. This is a pure function.
+//! 2. **Compile**: the new state becomes a snapshot. An error rejects the change, and nothing has changed.
+//! 3. **Commit**: the ledger writes the change as one batch, with its number.
+//! 4. **Sync**: the change is on disk.
+//! 5. **Swap**: the new snapshot serves requests.
+//!
+//! The modules `file`, `rollback` and `rollout` only create the changeset.
 
-mod change;
-mod ledger;
+mod file;
+mod follow;
 #[cfg(feature = "js")]
 mod modules;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
-mod plan;
-mod rejection;
 mod rollback;
+mod rollout;
+mod stale;
 
-pub use change::{Applied, Change, ChangeSet, Op, Options};
-pub use ledger::{Changed, Codec, Ledger, LedgerError, Revision, Unreadable};
-pub(crate) use ledger::{Declaration, DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
+pub use crate::ledger::{
+    Applied, Change, ChangeSet, Changed, Codec, Ledger, LedgerError, Op, Options, Rejection,
+    Revision, Unreadable,
+};
+pub(crate) use crate::ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
 #[cfg(feature = "js")]
 pub(crate) use modules::Reached;
-pub use rejection::Rejection;
+pub use stale::Stale;
 
+use crate::ledger::{Entry, Planned};
 use crate::resource::{Key, Kind, State};
-use crate::snapshot::{Compiler, Globals, Snapshot};
+use crate::snapshot::{Compiler, Globals, Snapshot, Warning};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dgate_core::Registry;
-use ledger::Entry;
 use parking_lot::Mutex;
-use std::sync::Arc;
-use time::OffsetDateTime;
+use std::sync::{Arc, OnceLock};
 
-/// How many revisions before the last one are tried at start when it does not compile, before the empty one.
-const TRIED: u64 = 50;
-
-/// The state, and the snapshot that serves traffic. One writer at a time; readers wait for nobody.
+/// The state, and the snapshot that serves requests. There is one writer at a time, and readers never wait.
 pub struct Control {
     ledger: Arc<Ledger>,
     registry: Arc<Registry>,
     writer: Mutex<Writer>,
     snapshot: Arc<ArcSwap<Snapshot>>,
-    /// The turn of the snapshot that serves.
+    /// The `turn` of the current snapshot.
     live: Mutex<u64>,
     stale: ArcSwapOption<Stale>,
+    /// Why the configuration file was not applied at the start.
+    conflict: OnceLock<String>,
+    supervision: Mutex<rollout::Supervision>,
     #[cfg(feature = "seal")]
     passwords: passwords::Hasher,
 }
 
-/// What a change goes on from.
+/// The starting point of the next change.
 struct Writer {
     compiler: Compiler,
-    /// What was compiled last; it serves as soon as its changeset is durable.
+    /// The last compiled snapshot. It serves requests once its changeset is durable.
     compiled: Arc<Snapshot>,
-    /// Counts compilations, so that an older one never replaces a newer one.
+    /// Counts compilations, so that an older snapshot never replaces a newer one.
     turn: u64,
 }
 
-/// An older revision serves, since the last one does not compile.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("revision {serving} serves, since {newest} does not compile: {reason}")]
-#[non_exhaustive]
-pub struct Stale {
-    /// The last revision.
-    pub newest: u64,
-    /// The revision that serves.
-    pub serving: u64,
-    /// Why the last one does not.
-    pub reason: String,
+/// The result of compiling a change.
+struct Compiled {
+    snapshot: Arc<Snapshot>,
+    /// Set if the global settings have changed.
+    compiler: Option<Compiler>,
 }
 
 impl Control {
-    /// An empty state at revision 0, gone when the process ends.
+    /// Validates a changeset, and commits it unless it is a dry run. A changeset without effect creates no revision.
+    ///
+    /// Compilation takes time in proportion to the changes, and the sync waits for the disk. Do not call this on a
+    /// worker thread.
     ///
     /// # Errors
-    /// When the routes that the program itself brings conflict.
+    /// A [`Rejection`], and nothing has changed.
+    pub fn apply(&self, change: ChangeSet, options: &Options) -> Result<Applied, Rejection> {
+        if !options.prune && options.declaration.is_none() && change.only_documents() {
+            return write_documents(&self.ledger, change, options);
+        }
+        self.apply_with(change, options, None)
+    }
+
+    /// Like [`Self::apply`], but also replaces the global settings, because each may need the other.
+    #[cfg_attr(not(feature = "seal"), allow(unused_mut))]
+    fn apply_with(
+        &self,
+        mut change: ChangeSet,
+        options: &Options,
+        globals: Option<Globals>,
+    ) -> Result<Applied, Rejection> {
+        // Passwords are hashed before the lock, because that is slow, and before the ledger records the changeset:
+        // hashes contain random salts, which all copies of the ledger must share.
+        #[cfg(feature = "seal")]
+        self.passwords.hash(&mut change, &self.committed())?;
+        let (author, deletes) = (change.author.clone(), change.deletes());
+        let entry = Entry::now(change, options.clone());
+        if let (Some(log), false) = (self.ledger.log(), options.dry_run) {
+            return self.propose(log, entry, globals);
+        }
+
+        let mut writer = self.writer.lock();
+        let mut planned = self.ledger.plan(entry)?;
+        let compiled = writer.compile(&mut planned, globals, &self.committed(), deletes)?;
+        let applied = self.ledger.commit(planned)?;
+        if options.dry_run {
+            return Ok(applied);
+        }
+        let changed = compiled.is_some();
+        if let Some(compiled) = compiled {
+            writer.takes(compiled);
+        }
+        // This call may activate the change of another writer even if it changes nothing itself.
+        let (turn, snapshot) = (writer.turn, writer.compiled.clone());
+        // Releases the lock before the sync, so that the next writer can go on and share a sync.
+        drop(writer);
+
+        self.ledger.sync()?;
+        if changed {
+            self.stale.store(None);
+            if !applied.changes.is_empty() {
+                log(&applied, &author);
+            }
+        }
+        warn(&applied);
+        self.serve(turn, snapshot, applied.state.clone());
+        Ok(applied)
+    }
+
+    /// Activates a snapshot, unless a newer one is active.
+    fn serve(&self, turn: u64, snapshot: Arc<Snapshot>, state: Arc<State>) {
+        let mut live = self.live.lock();
+        if *live < turn {
+            *live = turn;
+            self.snapshot.store(snapshot);
+            rollout::log(&self.state(), &state);
+            self.ledger.publish(state);
+            self.wake_supervisor();
+        }
+    }
+
+    /// Recompiles the current state with new global settings.
+    ///
+    /// # Errors
+    /// A [`Rejection`] if the state does not compile with them. The old settings are kept.
+    pub fn set_globals(&self, globals: Globals) -> Result<(), Rejection> {
+        self.apply_with(ChangeSet::default(), &Options::default(), Some(globals))
+            .map(drop)
+    }
+
+    /// An empty state at revision 0 that is lost when the process ends.
+    ///
+    /// # Errors
+    /// The routes of the program conflict with each other.
     pub fn new(compiler: Compiler) -> Result<Self, Rejection> {
         Self::open(compiler, Arc::new(Ledger::in_memory()?))
     }
 
-    /// Serves what a ledger holds. If that does not compile, the last revision that does serves, until a change
-    /// makes the state whole again; [`Self::stale`] says so.
+    /// Serves the state of a ledger. If it does not compile, the newest revision that does is used until a change
+    /// repairs the state. [`Self::stale`] reports this.
     ///
     /// # Errors
-    /// When the routes that the program itself brings conflict, or the history can't be read.
+    /// The routes of the program conflict with each other, its global plugins do not match the stored state, or the
+    /// history cannot be read.
     pub fn open(compiler: Compiler, ledger: Arc<Ledger>) -> Result<Self, Rejection> {
         let control = Self::unserved(compiler, ledger);
         control.serve_stored()?;
         Ok(control)
     }
 
-    /// Takes a ledger up and serves nothing yet. What is declared anew comes first, so that it can repair what is
-    /// stored; [`Self::serve_stored`] has to follow.
+    /// Opens a ledger without serving its state. The configuration file can then repair the state before
+    /// [`Self::serve_stored`] is called.
     pub(crate) fn unserved(compiler: Compiler, ledger: Arc<Ledger>) -> Self {
         let nothing = Arc::new(Snapshot::default());
         Self {
@@ -100,12 +184,14 @@ impl Control {
             snapshot: Arc::new(ArcSwap::new(nothing)),
             live: Mutex::new(0),
             stale: ArcSwapOption::empty(),
+            conflict: OnceLock::new(),
+            supervision: Mutex::default(),
             #[cfg(feature = "seal")]
             passwords: passwords::Hasher::default(),
         }
     }
 
-    /// Serves what the ledger holds, as [`Self::open`] says, unless a change was compiled already.
+    /// Serves the state of the ledger like [`Self::open`], unless a change was already compiled.
     ///
     /// # Errors
     /// As for [`Self::open`].
@@ -114,223 +200,190 @@ impl Control {
         if writer.turn > 0 {
             return Ok(());
         }
-        let state = self.ledger.committed();
+        let state = self.committed();
         let snapshot = match writer.compiler.compile(&state, None) {
             Ok(snapshot) => snapshot,
             Err(problems) => {
-                let reason = Rejection::from_problems(problems, &|_| None);
-                let (stale, snapshot) = last_good(&writer.compiler, &self.ledger, &state, reason)?;
+                let (stale, snapshot) =
+                    stale::last_good(&writer.compiler, &self.ledger, &state, problems)?;
                 self.stale.store(Some(Arc::new(stale)));
+                snapshot.splits().for_each(|split| split.suspend());
                 snapshot
             }
         };
         let snapshot = Arc::new(snapshot);
-        let turn = writer.takes(snapshot.clone());
-        self.serve(turn, snapshot, state);
+        writer.takes(Compiled {
+            snapshot: snapshot.clone(),
+            compiler: None,
+        });
+        self.serve(writer.turn, snapshot, state);
         Ok(())
     }
 
-    /// The state as of the last durable commit.
+    /// The state after the last durable commit.
     pub fn state(&self) -> Arc<State> {
         self.ledger.published()
     }
 
-    /// The state as of the last commit, durable or not: what a read-modify-write goes on from. Its own write is
-    /// durable only together with it.
+    /// The state after the last commit, which may not be durable yet. Read-modify-write operations start from it. Their
+    /// own write becomes durable together with it.
     pub(crate) fn committed(&self) -> Arc<State> {
         self.ledger.committed()
     }
 
-    /// Where state, documents and revisions are kept.
+    /// The ledger with the state, the documents and the revisions.
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
     }
 
-    /// Present while an older revision than the last one serves.
+    /// Set while an older revision than the last one is used.
     pub fn stale(&self) -> Option<Arc<Stale>> {
         self.stale.load_full()
     }
 
-    /// The plugins that resources may use.
+    /// Why the configuration file was not applied at the start.
+    pub(crate) fn conflict(&self) -> Option<&String> {
+        self.conflict.get()
+    }
+
+    pub(crate) fn set_conflict(&self, reason: String) {
+        let _ = self.conflict.set(reason);
+    }
+
+    /// The registered plugins.
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
 
-    /// Where the current snapshot is found.
+    /// The current snapshot.
     pub fn snapshot(&self) -> &Arc<ArcSwap<Snapshot>> {
         &self.snapshot
-    }
-
-    /// Validates and, unless it is a dry run, commits. A changeset that changes nothing makes no revision.
-    ///
-    /// Compiling takes time in proportion to what changed, and the disk takes its own: call it off the workers.
-    ///
-    /// # Errors
-    /// A [`Rejection`]; then nothing has changed.
-    #[cfg_attr(not(feature = "seal"), allow(unused_mut))]
-    pub fn apply(&self, mut change: ChangeSet, options: &Options) -> Result<Applied, Rejection> {
-        let alone = !options.prune && options.declared.is_none() && options.globals.is_none();
-        if alone && change.only_documents() {
-            return self.ledger.write_documents(change, options);
-        }
-        // Before the turn of this writer: it takes long. And before anything is recorded: a hash has a random salt,
-        // so whoever replays the changeset must find the hash in it.
-        #[cfg(feature = "seal")]
-        self.passwords.hash(&mut change, &self.committed())?;
-        let entry = Entry::of(&change, now(), None);
-        let deletes = change.deletes();
-        let mut writer = self.writer.lock();
-        let mut options = options.clone();
-        // The same ones are no reason to compile: what serves may be an older revision.
-        options.globals = options
-            .globals
-            .filter(|new| new != writer.compiler.globals());
-        let other = options.globals.clone();
-        let other = other.map(|globals| writer.compiler.with_globals(globals));
-        let compiler = other.as_ref().unwrap_or(&writer.compiler);
-        let (mut applied, compiled) =
-            self.ledger
-                .change(&entry, change, &options, |next, located| {
-                    let snapshot = compiler
-                        .compile(next, Some(&writer.compiled))
-                        .map_err(|p| match &deletes {
-                            // What the configuration file needs goes as little as what a resource does.
-                            Some(key) if p.iter().all(|p| p.key.is_globals()) => {
-                                Rejection::Referenced {
-                                    key: key.clone(),
-                                    by: vec![Key::globals()],
-                                }
-                            }
-                            _ => Rejection::from_problems(p, &|key| located.get(key).cloned()),
-                        })?;
-                    let warned = snapshot.warnings().filter(|w| located.contains_key(&w.key));
-                    let warnings: Vec<_> = warned.cloned().collect();
-                    Ok((Arc::new(snapshot), warnings))
-                })?;
-        let (snapshot, warnings) = compiled.unzip();
-        applied.warnings.extend(warnings.into_iter().flatten());
-        if options.dry_run {
-            return Ok(applied);
-        }
-        if let Some(other) = other {
-            writer.compiler = other;
-        }
-        let changed = snapshot.is_some();
-        // What is so already was perhaps made so by a writer that is still on its way to the disk: then this one may
-        // be the first to bring it into force.
-        let turn = match snapshot {
-            Some(snapshot) => writer.takes(snapshot),
-            None => writer.turn,
-        };
-        let snapshot = writer.compiled.clone();
-        // The disk may take its time: the next writer goes on, and shares the next sync.
-        drop(writer);
-        self.ledger.sync()?;
-        if changed {
-            self.stale.store(None);
-            if !applied.changes.is_empty() {
-                log(&applied, &entry);
-            }
-        }
-        warn(&applied);
-        self.serve(turn, snapshot, applied.state.clone());
-        Ok(applied)
-    }
-
-    /// Lets a snapshot serve unless a newer one does already.
-    fn serve(&self, turn: u64, snapshot: Arc<Snapshot>, state: Arc<State>) {
-        let mut live = self.live.lock();
-        if *live < turn {
-            *live = turn;
-            self.snapshot.store(snapshot);
-            self.ledger.publish(state);
-        }
-    }
-
-    /// Compiles the current state anew with other global settings.
-    ///
-    /// # Errors
-    /// A [`Rejection`] with what does not compile; then the old ones stay.
-    pub fn set_globals(&self, globals: Globals) -> Result<(), Rejection> {
-        let options = Options {
-            globals: Some(globals),
-            ..Options::default()
-        };
-        self.apply(ChangeSet::default(), &options).map(drop)
     }
 }
 
 impl Writer {
-    fn takes(&mut self, snapshot: Arc<Snapshot>) -> u64 {
-        self.compiled = snapshot;
-        self.turn += 1;
-        self.turn
-    }
-}
-
-/// Goes back through the history to a revision that compiles, at worst to the empty one: then what can be repaired
-/// through the Admin API can be.
-fn last_good(
-    compiler: &Compiler,
-    ledger: &Ledger,
-    state: &State,
-    reason: Rejection,
-) -> Result<(Stale, Snapshot), Rejection> {
-    let mut older = state.clone();
-    let newest = state.revision();
-    let mut found = None;
-    for id in (newest.saturating_sub(TRIED).max(1)..=newest).rev() {
-        let changes = ledger.changes(id, id)?;
-        if changes.is_empty() {
-            // Not kept any more, and neither is what was before it.
-            break;
+    /// Compiles the planned state if the configuration or the global settings change. Adds the warnings to the plan.
+    fn compile(
+        &self,
+        planned: &mut Planned,
+        globals: Option<Globals>,
+        current: &State,
+        deletes: Option<Key>,
+    ) -> Result<Option<Compiled>, Rejection> {
+        // Unchanged settings must not trigger a compilation, because an older revision may be in use.
+        let globals = globals.filter(|new| new != self.compiler.globals());
+        let next = planned.configuration();
+        let Some(next) = next.or_else(|| globals.is_some().then_some(current)) else {
+            return Ok(None);
+        };
+        let other = globals.map(|globals| self.compiler.with_globals(globals));
+        let compiler = other.as_ref().unwrap_or(&self.compiler);
+        let located = &planned.located;
+        let mut snapshot = compiler
+            .compile(next, Some(&self.compiled))
+            .map_err(|problems| match deletes {
+                // The configuration file may refer to the resource, which then cannot be deleted either.
+                Some(key) if problems.iter().all(|p| p.key.is_globals()) => Rejection::Referenced {
+                    key,
+                    by: vec![Key::globals()],
+                },
+                _ => Rejection::from_problems(problems, &|key| located.get(key).cloned()),
+            })?;
+        let started = planned
+            .rollout
+            .filter(|id| !current.rollouts().contains_key(id));
+        if let Some(unfit) = started.and_then(|id| snapshot.unfit.remove(&id)) {
+            return Err(rollout::rejection(unfit, located));
         }
-        for changed in changes.into_iter().rev() {
-            match changed.before {
-                Some(spec) => older.insert(spec, id - 1, now(), now()),
-                None => {
-                    older.delete(&changed.change.key);
-                }
+        let hookless = snapshot.hookless(started).iter();
+        let written = |key: &Key| {
+            planned.is_strict_about(key) || started.is_some() && located.contains_key(key)
+        };
+        let problems: Vec<_> = hookless
+            .clone()
+            .filter_map(|h| h.problem(written))
+            .collect();
+        if !problems.is_empty() {
+            return Err(Rejection::from_problems(problems, &|key| {
+                located.get(key).cloned()
+            }));
+        }
+        let only_module = hookless
+            .filter(|h| located.contains_key(&h.module) && !located.contains_key(&h.warning.key));
+        let warned = snapshot
+            .warnings_of(started)
+            .filter(|w| located.contains_key(&w.key));
+        let warnings: Vec<Warning> = warned
+            .chain(only_module.map(|h| &h.warning))
+            .cloned()
+            .collect();
+        planned.warnings.extend(warnings);
+        Ok(Some(Compiled {
+            snapshot: Arc::new(snapshot),
+            compiler: other,
+        }))
+    }
+
+    /// Compiles a state, also with other global settings. Returns `None` if they are unchanged.
+    fn compile_state(
+        &self,
+        state: &State,
+        globals: Option<Globals>,
+    ) -> Result<Option<Compiled>, Rejection> {
+        if globals.as_ref() == Some(self.compiler.globals()) {
+            return Ok(None);
+        }
+        let compiler = globals.map(|globals| self.compiler.with_globals(globals));
+        let snapshot = compiler
+            .as_ref()
+            .unwrap_or(&self.compiler)
+            .compile(state, Some(&self.compiled));
+        let snapshot =
+            snapshot.map_err(|problems| Rejection::from_problems(problems, &|_| None))?;
+        Ok(Some(Compiled {
+            snapshot: Arc::new(snapshot),
+            compiler,
+        }))
+    }
+
+    fn takes(&mut self, compiled: Compiled) {
+        self.compiled = compiled.snapshot;
+        if self.turn == 0 {
+            // No changeset names the stored routes.
+            for hookless in self.compiled.hookless(None) {
+                let Warning { key, detail } = &hookless.warning;
+                tracing::warn!(namespace = key.namespace, route = key.name, %detail, "possible error in a route");
             }
         }
-        older.set_revision(id - 1);
-        if let Ok(snapshot) = compiler.compile(&older, None) {
-            found = Some((id - 1, snapshot));
-            break;
+        self.turn += 1;
+        if let Some(compiler) = compiled.compiler {
+            self.compiler = compiler;
         }
     }
-    let (serving, snapshot) = match found {
-        Some(found) => found,
-        // The fault is not in the state when not even this one compiles.
-        None => match compiler.compile(&State::default(), None) {
-            Ok(snapshot) => (0, snapshot),
-            Err(_) => return Err(reason),
-        },
-    };
-    let stale = Stale {
-        newest,
-        serving,
-        reason: reason.to_string(),
-    };
-    tracing::error!(
-        newest,
-        serving,
-        reason = stale.reason,
-        "the stored configuration does not compile: an older revision serves"
-    );
-    Ok((stale, snapshot))
 }
 
-/// To the millisecond, as everything stored is.
-fn now() -> OffsetDateTime {
-    let now = OffsetDateTime::now_utc();
-    now.replace_millisecond(now.millisecond()).unwrap_or(now)
+/// Writes documents. They need no compilation, so they may be written at any time.
+pub(crate) fn write_documents(
+    ledger: &Ledger,
+    change: ChangeSet,
+    options: &Options,
+) -> Result<Applied, Rejection> {
+    let entry = Entry::now(change, options.clone());
+    if let (Some(log), false) = (ledger.log(), options.dry_run) {
+        return log.propose(entry);
+    }
+    let planned = ledger.plan(entry)?;
+    let applied = ledger.commit(planned)?;
+    if !options.dry_run {
+        ledger.sync()?;
+    }
+    Ok(applied)
 }
 
-fn log(applied: &Applied, entry: &Entry) {
+fn log(applied: &Applied, author: &str) {
     tracing::info!(
         revision = applied.revision,
-        author = entry.author,
+        author,
         changes = applied.changes.len(),
         deleted = applied.deleted().map(tracing::field::display),
         "configuration changed"
@@ -338,24 +391,26 @@ fn log(applied: &Applied, entry: &Entry) {
 }
 
 fn warn(applied: &Applied) {
-    for warning in &applied.warnings {
-        let Key {
-            kind,
-            namespace,
-            name,
-        } = &warning.key;
-        let detail = &warning.detail;
-        match kind {
+    let (kept, compiled) = applied.warnings.split_at(applied.kept);
+    for Warning { key, detail, .. } in kept {
+        let (namespace, kind, name) = (&key.namespace, key.kind, &key.name);
+        tracing::warn!(namespace, %kind, name, %detail, "a resource was not deleted");
+    }
+    for Warning { key, detail, .. } in compiled {
+        let (namespace, name) = (&key.namespace, &key.name);
+        match key.kind {
             Kind::Module => {
-                tracing::warn!(namespace, module = name, %detail, "a module looks wrong");
+                tracing::warn!(namespace, module = name, %detail, "possible error in a module");
             }
             Kind::Domain => {
-                tracing::warn!(namespace, domain = name, %detail, "a certificate looks wrong");
+                tracing::warn!(namespace, domain = name, %detail, "possible error in a certificate");
             }
             Kind::Route => {
-                tracing::warn!(namespace, route = name, %detail, "a route looks wrong");
+                tracing::warn!(namespace, route = name, %detail, "possible error in a route");
             }
-            _ => tracing::warn!(namespace, %kind, name, %detail, "pruning leaves a resource"),
+            kind => {
+                tracing::warn!(namespace, %kind, name, %detail, "possible error in a resource");
+            }
         }
     }
 }

@@ -1,15 +1,18 @@
-//! What modules reach of the control plane: documents for `dgate/state`, secrets for `dgate/secrets`.
+//! Gives modules access to the control plane: documents for `dgate/state`, secrets for `dgate/secrets`.
 
-use super::ledger::{DocumentQuery, Ledger, LedgerError, MAX_DATA, StoredDocument};
-use super::{Applied, ChangeSet, Options, Rejection};
+use super::write_documents;
+use super::{
+    Applied, ChangeSet, DocumentQuery, Ledger, LedgerError, Options, Rejection, StoredDocument,
+};
 use crate::js::{self, Page, Query, SecretStore, StateStore, StoreError};
+use crate::ledger::MAX_DATA;
 use crate::resource::{self, Key, Kind, Spec, Visibility};
 use async_trait::async_trait;
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// Documents and secrets of a ledger.
+/// The documents and secrets of a ledger.
 #[derive(Clone)]
 pub(crate) struct Reached(pub(crate) Arc<Ledger>);
 
@@ -31,10 +34,10 @@ impl Reached {
             .ok_or_else(absent)
     }
 
-    /// Writes off the worker: it takes as long as the disk.
+    /// Writes on a blocking thread, because it waits for the disk.
     async fn write(&self, change: ChangeSet, options: Options) -> Result<Applied, StoreError> {
         let ledger = self.0.clone();
-        let write = move || ledger.write_documents(change, &options);
+        let write = move || write_documents(&ledger, change, &options);
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(rejection)) => Err(refused(rejection)),
@@ -74,7 +77,7 @@ impl StateStore for Reached {
             return Err(StoreError::new("invalid", format!("the id {detail}")));
         }
         let json = serde_json::from_str(&data)
-            .map_err(|e| StoreError::new("invalid", format!("data is no JSON: {e}")))?;
+            .map_err(|e| StoreError::new("invalid", format!("data is not valid JSON: {e}")))?;
         let mut document = resource::Document::new(namespace, collection, id, json);
         document.expires_at = ttl.and_then(|ttl| {
             let ttl = time::Duration::try_from(ttl).ok()?;
@@ -115,7 +118,7 @@ impl StateStore for Reached {
             .map(|last| Key::document(namespace, collection, &last));
         let (ledger, limit, prefix) = (self.0.clone(), query.limit, query.prefix);
         let (namespace, collection) = (namespace.to_owned(), collection.to_owned());
-        // Off the worker: it takes as long as the page is large.
+        // Runs on a blocking thread, because a large page takes time.
         let read = move || {
             ledger.documents(&DocumentQuery {
                 namespace: Some(&namespace),
@@ -133,6 +136,16 @@ impl StateStore for Reached {
             items: page.items.into_iter().map(shown).collect(),
             next: page.next.map(|key| key.place().1.to_owned()),
         })
+    }
+
+    async fn catch_up(&self) -> Result<(), StoreError> {
+        let Some(log) = self.0.log().cloned() else {
+            return Ok(());
+        };
+        match tokio::task::spawn_blocking(move || log.catch_up()).await {
+            Ok(done) => done.map_err(refused),
+            Err(_) => Err(StoreError::new("unavailable", "the read failed")),
+        }
     }
 
     async fn is_public(&self, namespace: &str, collection: &str) -> bool {

@@ -1,34 +1,41 @@
-//! Passwords of consumers become hashes on their way into the state, so that it never holds what somebody else might
-//! try elsewhere. The hash is part of the changeset before it is recorded: every copy of the ledger has the same.
+//! Prepares the credentials in a changeset: passwords are replaced with their hashes, and new credentials get their time of
+//! creation. This happens before the changeset is recorded, so that all copies of the ledger are equal.
 
 use super::{ChangeSet, Op, Rejection};
 use crate::config::{Diagnostic, Span};
 use crate::resource::{Consumer, Spec, State};
-use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
-use aws_lc_rs::hmac;
 use dgate_core::consumer::{BasicCredential, Credential};
+use dgate_core::password::{self, Digests, fits};
 use parking_lot::Mutex;
-use std::collections::HashSet;
-use std::sync::OnceLock;
+use std::collections::{BTreeMap, HashSet};
+use time::OffsetDateTime;
 
-/// How many passwords are known by their digests: 2 MiB. More are verified anew, which is slow and no more than that.
+/// Maximum number of cached passwords: 2 MiB. Further passwords are verified again, which is slow.
 const KNOWN: usize = 65_536;
 
-/// Hashes passwords, and knows those that it has seen: a file is applied again whenever something in it has changed.
+/// Hashes passwords. It caches them, because each reload of a configuration file applies all of its passwords again.
 #[derive(Default)]
 pub(super) struct Hasher {
-    /// With a random key, so that a digest is of no use elsewhere. Most gateways have no passwords.
-    digests: OnceLock<hmac::Key>,
+    digests: Digests,
     known: Mutex<HashSet<[u8; 32]>>,
 }
 
 impl Hasher {
-    /// Hashes the passwords of a changeset with argon2id, as OWASP advises: 19 MiB, two rounds, some 20 ms of one
-    /// core. All cores share in it. A password that a consumer has already keeps its hash.
+    /// Hashes the passwords of a changeset and sets the creation times of its credentials.
     ///
     /// # Errors
-    /// When the system gives no random numbers, or no memory.
+    /// The system has no random numbers or no memory.
     pub(super) fn hash(&self, change: &mut ChangeSet, current: &State) -> Result<(), Rejection> {
+        self.hash_all(change, current)?;
+        let now = OffsetDateTime::now_utc();
+        // All stored times have a precision of one millisecond.
+        let now = now.replace_millisecond(now.millisecond()).unwrap_or(now);
+        date(change, current, now);
+        Ok(())
+    }
+
+    /// Each password takes 20 ms of CPU time, so all cores are used. Unchanged passwords keep their hashes.
+    fn hash_all(&self, change: &mut ChangeSet, current: &State) -> Result<(), Rejection> {
         let mut work = Vec::new();
         for op in &mut change.ops {
             let Op::Put(spec, _) = op else { continue };
@@ -64,7 +71,7 @@ impl Hasher {
         };
         std::thread::scope(|scope| {
             for _ in 1..threads {
-                // Without a thread there are the others, at least this one.
+                // If a thread cannot start, the others do its work.
                 let _ = std::thread::Builder::new().spawn_scoped(scope, run);
             }
             run();
@@ -74,16 +81,16 @@ impl Hasher {
             true => Err(Rejection::Invalid(vec![Diagnostic::new(
                 "",
                 Span::NONE,
-                "a password cannot be hashed: the system gives no random numbers or no memory",
+                "a password cannot be hashed: the system has no random numbers or no memory",
             )])),
         }
     }
 
-    /// Puts the hash in the place of the password; `None` when there is no way to.
+    /// Replaces the password with its hash. Returns `None` if that fails.
     fn replace(&self, basic: &mut BasicCredential, known: Option<&str>) -> Option<()> {
         let password = basic.password.take()?;
         if let Some(hash) = known {
-            let tag = self.tag(hash, &password);
+            let tag = self.digests.of(&[hash, &password]);
             let remembered = self.known.lock().contains(&tag);
             if remembered || fits(&password, hash) {
                 self.remember(tag);
@@ -91,27 +98,10 @@ impl Hasher {
                 return Some(());
             }
         }
-        let mut salt = [0; 16];
-        getrandom::fill(&mut salt).ok()?;
-        let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
-        let hash = hash.ok()?.to_string();
-        self.remember(self.tag(&hash, &password));
+        let hash = password::hash(&password)?;
+        self.remember(self.digests.of(&[&hash, &password]));
         basic.password_hash = Some(hash);
         Some(())
-    }
-
-    fn tag(&self, hash: &str, password: &str) -> [u8; 32] {
-        let digests = self.digests.get_or_init(|| {
-            let mut key = [0; 32];
-            // Without random numbers there are no salts either: then no password becomes a hash.
-            let _ = getrandom::fill(&mut key);
-            hmac::Key::new(hmac::HMAC_SHA256, &key)
-        });
-        // No hash has a NUL.
-        let tag = hmac::sign(digests, format!("{hash}\0{password}").as_bytes());
-        let mut bytes = [0; 32];
-        bytes.copy_from_slice(tag.as_ref());
-        bytes
     }
 
     fn remember(&self, tag: [u8; 32]) {
@@ -131,16 +121,31 @@ fn hash_of<'a>(consumer: &'a Consumer, username: &str) -> Option<&'a str> {
     of_name.next()
 }
 
-/// Whether a password has this hash, of argon2 or bcrypt. Slow by intention: off the workers.
-pub(crate) fn fits(password: &str, hash: &str) -> bool {
-    if hash.starts_with("$argon2") {
-        PasswordHash::new(hash).is_ok_and(|hash| {
-            Argon2::default()
-                .verify_password(password.as_bytes(), &hash)
-                .is_ok()
-        })
-    } else {
-        bcrypt::verify(password, hash).unwrap_or(false)
+/// Sets the creation times of new credentials. Credentials of new consumers have none, because they are as old as their
+/// consumer.
+fn date(change: &mut ChangeSet, current: &State, now: OffsetDateTime) {
+    for op in &mut change.ops {
+        let Op::Put(spec, _) = op else { continue };
+        let known = current.get(&spec.key()).map(|stored| &stored.spec);
+        let Spec::Consumer(consumer) = &mut **spec else {
+            continue;
+        };
+        if consumer.credentials.is_none() {
+            continue;
+        }
+        let (known, date) = match known {
+            Some(Spec::Consumer(known)) => (Some(known.entries()), Some(now)),
+            _ => (None, None),
+        };
+        let known = known.into_iter().flatten();
+        let known: BTreeMap<_, _> = known.map(|entry| (entry.credential.id(), entry)).collect();
+        let mut entries: Vec<_> = consumer.entries().collect();
+        for entry in &mut entries {
+            let same = known.get(&entry.credential.id());
+            let same = same.filter(|known| known.credential == entry.credential);
+            entry.terms.created_at = same.map_or(date, |known| known.terms.created_at);
+        }
+        consumer.set_entries(entries);
     }
 }
 
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_gets_hashes_and_a_password_that_stays_keeps_its() {
+    fn replaces_passwords_and_keeps_the_hashes_of_unchanged_ones() {
         let basic =
             |name: &str, password: &str| Credential::Basic(BasicCredential::new(name, password));
         let given = "$2b$04$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy";
@@ -210,5 +215,35 @@ mod tests {
         assert_eq!(second[0], first[0]);
         assert_ne!(second[1], first[1]);
         assert_ne!(second[2], first[0]);
+    }
+    #[test]
+    fn sets_creation_times_of_credentials_that_are_added_later() {
+        let key = |text: &str| Credential::Key(text.to_owned());
+        let created = |op: &Op| {
+            let Op::Put(spec, _) = op else { panic!() };
+            let Spec::Consumer(consumer) = &**spec else {
+                panic!()
+            };
+            let all = consumer.entries().map(|entry| entry.terms.created_at);
+            all.collect::<Vec<_>>()
+        };
+        let mut state = State::default();
+        let mut write = |keys: Vec<Credential>, now: OffsetDateTime| {
+            let mut change = ChangeSet {
+                ops: vec![put("x", keys)],
+                ..ChangeSet::default()
+            };
+            date(&mut change, &state, now);
+            let dates = created(&change.ops[0]);
+            let Some(Op::Put(spec, _)) = change.ops.pop() else {
+                panic!()
+            };
+            (dates, state.put(*spec, now))
+        };
+        let at = |seconds| OffsetDateTime::from_unix_timestamp(seconds).unwrap();
+        assert_eq!(write(vec![key("a")], at(1)), (vec![None], true));
+        let both = || vec![key("b"), key("a")];
+        assert_eq!(write(both(), at(2)), (vec![Some(at(2)), None], true));
+        assert_eq!(write(both(), at(3)), (vec![Some(at(2)), None], false));
     }
 }

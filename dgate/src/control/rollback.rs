@@ -1,26 +1,44 @@
-//! Back to the resources of an earlier revision, as a new one.
+//! Rolls back to the resources of an earlier revision. The result is a new revision.
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
-use crate::resource::{Key, Kind, Spec, State};
-use std::collections::BTreeMap;
+use crate::resource::{Kind, Spec, State};
 
-/// How often a write that comes in between is met by looking again.
+/// Maximum number of attempts if other writers change the state at the same time.
 const TRIES: usize = 8;
 
 impl Control {
-    /// Commits a revision whose resources are those of revision `to`; none if they are so already. Secrets and
-    /// documents stay as they are.
+    /// Commits a revision with the resources of revision `to`, or none if nothing differs. Secrets and documents stay
+    /// as they are, and credentials that were removed one by one are not restored.
     ///
-    /// Compiling takes time in proportion to what changes: call it off the workers.
+    /// Compilation takes time in proportion to the changes. Do not call this on a worker thread.
     ///
     /// # Errors
-    /// [`Rejection::NoRevision`] when it is not kept, [`Rejection::Revision`] when other writers are faster time and
-    /// again, and whatever [`Self::apply`] says.
+    /// [`Rejection::NoRevision`] if the revision is not stored, [`Rejection::Revision`] if other writers repeatedly
+    /// change the state first, and the errors of [`Self::apply`].
     pub fn rollback(&self, to: u64, author: &str, message: &str) -> Result<Applied, Rejection> {
+        self.go_back(to, author, message, false)
+    }
+
+    /// Returns the changes that [`Self::rollback`] would make, without committing them.
+    ///
+    /// # Errors
+    /// As for [`Self::rollback`].
+    pub fn try_rollback(&self, to: u64) -> Result<Applied, Rejection> {
+        self.go_back(to, "", "", true)
+    }
+
+    fn go_back(
+        &self,
+        to: u64,
+        author: &str,
+        message: &str,
+        dry_run: bool,
+    ) -> Result<Applied, Rejection> {
         let mut tries = 1;
         loop {
             let current = self.committed();
             let options = Options {
+                dry_run,
                 expected_revision: Some(current.revision()),
                 ..Options::default()
             };
@@ -36,21 +54,22 @@ impl Control {
         }
     }
 
-    /// The operations that make the resources those of revision `to`.
+    /// The operations that restore the resources of revision `to`.
     fn way_back(&self, current: &State, to: u64) -> Result<Vec<Op>, Rejection> {
         if self.ledger().revision(to)?.is_none() {
             return Err(Rejection::NoRevision(to));
         }
-        // From the newest to the oldest, so that the last one noted of a key is how it was at `to`.
-        let mut then: BTreeMap<Key, Option<Spec>> = BTreeMap::new();
-        for changed in self.ledger().changes(to + 1, current.revision())? {
-            if changed.change.key.kind != Kind::Secret {
-                then.insert(changed.change.key, changed.before);
-            }
-        }
+        let earlier = self.ledger().earlier(to)?;
+        let digest = |text: &str| current.digest(text);
         let mut puts = Vec::new();
         let mut deletes = Vec::new();
-        for (key, then) in then {
+        for (key, mut then) in earlier.resources {
+            if key.kind == Kind::Secret {
+                continue;
+            }
+            if let Some(Spec::Consumer(consumer)) = &mut then {
+                consumer.without_revoked(&earlier.revoked, &digest);
+            }
             match (then, current.get(&key)) {
                 (Some(then), now) if now.is_none_or(|now| now.spec != then) => {
                     puts.push(Op::Restore(Box::new(then)));
@@ -59,7 +78,8 @@ impl Control {
                 _ => {}
             }
         }
-        // What refers goes before what it refers to: kinds are in that order, and a namespace is the first of all.
+        // Resources are deleted before the ones that they refer to. The order of the kinds ensures this, with
+        // namespaces first.
         puts.extend(deletes.into_iter().rev());
         Ok(puts)
     }

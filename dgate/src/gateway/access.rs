@@ -1,5 +1,5 @@
-//! Domains that mind how they are reached: plain HTTP is sent to `https`, and where client certificates are asked
-//! for, a connection that was made for another name is turned away before routes and hooks see the request.
+//! Applies the access rules of domains: redirects plain HTTP to `https`, and rejects requests without the required
+//! client certificate or over a connection for another name. This happens before routes and hooks see the request.
 
 use crate::snapshot::certificates::{Access, ClientAuth};
 use dgate_core::pipeline::Answer;
@@ -11,29 +11,49 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Who asked the connection of an exchange for a client certificate.
+/// The domain settings that requested a client certificate on this connection.
 #[derive(Clone)]
 struct LetIn(Arc<ClientAuth>);
 
-/// Notes what the handshake of the connection met.
+/// The `https` port for redirects. It depends on the port at which the client has connected, according to `Host`.
+#[derive(Default)]
+pub(super) struct Https {
+    /// The port of the first TLS listener. 0 if there is none.
+    listener: AtomicU16,
+    /// The port for clients of port 80, whose `Host` header has no port. If the gateway does not listen on port 80, a port
+    /// mapping (of a container or load balancer) leads to it, and usually there is another one for 443.
+    beside_80: AtomicU16,
+}
+
+impl Https {
+    #[cfg(feature = "tls")]
+    pub(super) fn set(&self, port: u16, direct: bool) {
+        self.listener.store(port, Ordering::Relaxed);
+        let beside_80 = if direct { port } else { 443 };
+        self.beside_80.store(beside_80, Ordering::Relaxed);
+    }
+}
+
+/// Records the client authentication of the connection's handshake.
 pub(super) fn let_in(ctx: &Exchange, auth: Arc<ClientAuth>) {
     ctx.vars().insert(LetIn(auth));
 }
 
-/// Whether a request may go on; an answer that leads to `https` if it should come again there.
+/// Checks the access rules. Returns a redirect if the client should use `https`.
 pub(super) fn check(
     access: &Access,
     ctx: &Exchange,
     req: &Request,
     host: &str,
-    https_port: &AtomicU16,
+    https: &Https,
 ) -> Result<Option<Pipeline>, Error> {
     let tls = ctx.client().tls.is_some();
-    if access.redirect_https && !tls && !came_by_https(req) {
-        let port = https_port.load(Ordering::Relaxed);
-        if let Ok(location) = HeaderValue::from_str(&location(host, port, req)) {
-            return Ok(Some(Pipeline::of(Redirect(location))));
-        }
+    if access.redirect_https
+        && !tls
+        && !came_by_https(req)
+        && let Ok(location) = HeaderValue::from_str(&location(host, https, req))
+    {
+        return Ok(Some(Pipeline::of(Redirect(location))));
     }
     let Some(wanted) = &access.client_auth else {
         return Ok(None);
@@ -41,7 +61,7 @@ pub(super) fn check(
     let met = ctx.vars().get::<LetIn>().cloned();
     let admitted = match met {
         Some(LetIn(met)) => Arc::ptr_eq(&met, wanted),
-        // Without TLS nobody could show a certificate; where it is optional, that is fine.
+        // A client without TLS has no certificate, which is fine if certificates are optional.
         None => !tls && !wanted.required,
     };
     if admitted {
@@ -54,27 +74,30 @@ pub(super) fn check(
     }))
 }
 
-/// A trusted proxy has ended TLS. What others say of themselves was taken out before.
+/// Whether a trusted proxy has terminated TLS. Headers of other clients were removed before.
 fn came_by_https(req: &Request) -> bool {
     let said = req.headers().get("x-forwarded-proto");
     said.is_some_and(|proto| proto.as_bytes().eq_ignore_ascii_case(b"https"))
 }
 
-fn location(host: &str, port: u16, req: &Request) -> String {
-    let name = match host.rsplit_once(':') {
-        Some((name, digits)) if digits.bytes().all(|b| b.is_ascii_digit()) => name,
-        _ => host,
+fn location(host: &str, https: &Https, req: &Request) -> String {
+    let (name, port) = match host.rsplit_once(':') {
+        Some((name, "80")) => (name, &https.beside_80),
+        Some((name, digits)) if digits.bytes().all(|b| b.is_ascii_digit()) => {
+            (name, &https.listener)
+        }
+        _ => (host, &https.beside_80),
     };
     // The target `*` has no path.
     let target = req.uri().path_and_query().map_or("/", |t| t.as_str());
     let target = if target.starts_with('/') { target } else { "/" };
-    match port {
+    match port.load(Ordering::Relaxed) {
         0 | 443 => format!("https://{name}{target}"),
         port => format!("https://{name}:{port}{target}"),
     }
 }
 
-/// 308 keeps the method, also for what has a body.
+/// Status 308 keeps the method and the body.
 struct Redirect(HeaderValue);
 
 impl Answer for Redirect {
@@ -88,28 +111,32 @@ impl Answer for Redirect {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "tls"))]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_redirect_keeps_name_path_and_query() {
-        for (host, port, target, expected) in [
-            ("a.test", 443, "/", "https://a.test/"),
+    fn redirects_keep_host_path_and_query() {
+        for (host, port, direct, target, expected) in [
+            ("a.test", 443, false, "/", "https://a.test/"),
             (
                 "a.test:8080",
                 443,
+                false,
                 "/x/../y?q=%20",
                 "https://a.test/x/../y?q=%20",
             ),
-            ("a.test:8080", 8443, "/?", "https://a.test:8443/?"),
-            ("[::1]:80", 8443, "/a", "https://[::1]:8443/a"),
-            ("[::1]", 0, "/a", "https://[::1]/a"),
-            ("a.test", 0, "*", "https://a.test/"),
+            ("a.test:8080", 8443, false, "/?", "https://a.test:8443/?"),
+            ("[::1]:80", 8443, true, "/a", "https://[::1]:8443/a"),
+            ("[::1]", 8443, false, "/a", "https://[::1]/a"),
+            ("a.test", 8443, true, "/", "https://a.test:8443/"),
+            ("a.test", 443, true, "*", "https://a.test/"),
         ] {
             let mut req = Request::new(Body::empty());
             *req.uri_mut() = target.parse().unwrap();
-            assert_eq!(location(host, port, &req), expected);
+            let https = Https::default();
+            https.set(port, direct);
+            assert_eq!(location(host, &https, &req), expected);
         }
     }
 }

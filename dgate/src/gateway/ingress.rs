@@ -1,32 +1,33 @@
-//! The first look at a request: what is ambiguous is refused, what belongs to the client's connection or an untrusted
-//! peer says about itself is dropped, as is what anybody says of an authentication, and `X-Forwarded-*` are set as every
-//! upstream will see them.
+//! The first processing of a request. Rejects ambiguous requests. Removes headers that belong to the client's
+//! connection, that an untrusted peer must not set, or that claim an identity. Sets `X-Forwarded-*` and `X-Real-IP` for
+//! the upstream.
 
 use super::Settings;
+use super::origin::{
+    FOR, HOST, PORT, PROTO, REAL_IP, is_misspelt, is_same_origin, port_of, reported_address,
+    settle_scheme, tells_origin,
+};
 use super::trailers;
 use crate::server::{ConnInfo, check_limits};
-use dgate_core::authenticate::{claims_identity, drop_all, is_of_family};
-use dgate_core::exchange::Client;
+use dgate_core::authenticate::{claims_identity, drop_all};
+use dgate_core::exchange::{Client, Connection, PublicAddress};
 use dgate_core::upstream::join_cookies;
 use dgate_core::{Error, ErrorKind, Request};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
-const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-
-/// Says who the client is, and makes `X-Forwarded-*` tell it.
+/// Determines the client and sets `X-Forwarded-*` accordingly.
 pub(super) fn client(
     req: &mut Request,
     host: Option<&HeaderValue>,
-    conn: Option<&ConnInfo>,
+    conn: Option<&Arc<ConnInfo>>,
     settings: &Settings,
 ) -> Client {
     let mut client = Client::default();
+    client.connection = conn.map(|conn| Connection::new(conn, req.version()));
     client.peer = match conn {
         Some(conn) => Some(conn.peer),
         None => embedded_peer(req),
@@ -38,22 +39,27 @@ pub(super) fn client(
     trailers::restrict(req);
     let split = req.version() >= Version::HTTP_2;
     let headers = req.headers_mut();
-    // Five here, the request id, the trace and `Via`: the table grows once.
-    headers.reserve(8);
-    let (mut told, mut claimed, mut listed) = (false, false, false);
+    // Space for six headers here, and for the request id, the trace and `Via`, so that the table grows only once.
+    headers.reserve(9);
+    let (mut told, mut forged, mut claimed, mut listed) = (false, false, false, false);
     for name in headers.keys() {
         listed |= *name == header::CONNECTION;
-        told |= tells_origin(name);
+        if tells_origin(name) {
+            told = true;
+            forged |= !trusted || is_misspelt(name);
+        }
         claimed |= claims_identity(name);
     }
-    // Before the gateway and its plugins add headers, which a client could name there.
+    // Before the gateway and its plugins add headers, because a client could list those in `Connection`.
     if listed {
         end_hop(headers);
     }
-    if told && !trusted {
-        drop_all(headers, tells_origin);
+    if forged {
+        drop_all(headers, |name| {
+            tells_origin(name) && (!trusted || is_misspelt(name))
+        });
     }
-    // Not even a trusted proxy says who somebody is: what upstreams believe here is what a plugin has verified.
+    // Not even trusted proxies may set these. Upstreams can rely on them, because only authentication plugins do.
     if claimed {
         drop_all(headers, claims_identity);
     }
@@ -66,15 +72,29 @@ pub(super) fn client(
     if let Some(ip) = peer_ip {
         let own = match conn {
             Some(conn) => Some(conn.forwarded_for().clone()),
-            None => HeaderValue::try_from(ip.to_string()).ok(),
+            None => value_of(ip),
         };
+        let listed = known(headers, FOR);
+        // If a proxy names the client only in this header, it is trusted like `X-Forwarded-For`.
+        if listed || !known(headers, REAL_IP) {
+            let real = match client.ip {
+                Some(real) if real != ip => value_of(real),
+                Some(_) => own.clone(),
+                None => None,
+            };
+            match real {
+                Some(real) => drop(headers.insert(REAL_IP, real)),
+                None => drop(headers.remove(REAL_IP)),
+            }
+        }
         match own {
-            Some(own) if known(headers, FOR) => append_for(headers, own),
+            Some(own) if listed => append_for(headers, own),
             Some(own) => drop(headers.insert(FOR, own)),
             None => {}
         }
     }
-    if !known(headers, PROTO) {
+    let settled = told && trusted && settle_scheme(headers);
+    if !settled && !known(headers, PROTO) {
         let tls = conn.is_some_and(|c| c.tls.is_some());
         headers.insert(
             PROTO,
@@ -84,11 +104,23 @@ pub(super) fn client(
     if let (false, Some(host)) = (known(headers, HOST), host) {
         headers.insert(HOST, host.clone());
     }
-    if let (false, Some(conn)) = (known(headers, PORT), conn) {
-        headers.insert(PORT, conn.forwarded_port().clone());
+    match conn {
+        _ if known(headers, PORT) => {}
+        // The port of this listener belongs to the proxy's connection and not to the client's.
+        _ if settled => drop(headers.insert(PORT, port_of(headers, host))),
+        Some(conn) => drop(headers.insert(PORT, conn.forwarded_port().clone())),
+        None => {}
+    }
+    client.address = match told && trusted {
+        // With an empty host in a redirect, browsers would take the start of the path as the host.
+        true => reported_address(headers).filter(|address| valid_host(address.host.as_bytes())),
+        false => host.map(|host| PublicAddress::new(client.tls.is_some(), host.clone())),
+    };
+    if let Some(address) = &mut client.address {
+        address.same_origin = is_same_origin(headers, &address.host);
     }
     if split {
-        // Hooks find the headers that they know of HTTP/1.1.
+        // Hooks find the same headers as with HTTP/1.1.
         if let (false, Some(host)) = (headers.contains_key(header::HOST), host) {
             headers.insert(header::HOST, host.clone());
         }
@@ -97,14 +129,18 @@ pub(super) fn client(
     client
 }
 
-/// Whether a header says where a request came from, in any spelling that an upstream might take for it.
-pub(super) fn tells_origin(name: &HeaderName) -> bool {
-    is_of_family(name, &["forwarded"]) || *name == header::FORWARDED
+fn value_of(ip: IpAddr) -> Option<HeaderValue> {
+    HeaderValue::try_from(ip.to_string()).ok()
 }
 
-/// Takes out what `Connection` lists, which is for this hop alone (RFC 9110 §7.6.1), and leaves in it what the end of the
-/// stack needs to know. What proxies say of a request is not taken away by whoever they say it of.
+/// Removes the headers listed in `Connection`, which apply to this hop only (RFC 9110 §7.6.1), and keeps the options
+/// that the upstream client needs. Headers set by proxies stay, because a client must not be able to remove them.
 fn end_hop(headers: &mut HeaderMap) {
+    // Browsers send this with every request.
+    let usual = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"keep-alive");
+    if headers.get_all(header::CONNECTION).iter().all(usual) {
+        return;
+    }
     let mut known = Vec::new();
     let mut listed = Vec::new();
     for value in headers.get_all(header::CONNECTION) {
@@ -125,7 +161,9 @@ fn end_hop(headers: &mut HeaderMap) {
         return;
     }
     let known = HeaderValue::from_bytes(&known.join(&b", "[..]));
-    listed.retain(|name| !tells_origin(name) && *name != header::HOST && *name != header::VIA);
+    listed.retain(|name| {
+        !tells_origin(name) && !matches!(name.as_str(), "host" | "via" | "cdn-loop")
+    });
     for name in listed {
         headers.remove(name);
     }
@@ -147,8 +185,8 @@ fn append_for(headers: &mut HeaderMap, own: HeaderValue) {
     }
 }
 
-/// The last hop of `X-Forwarded-For` that is no trusted proxy itself, looked for from the peer on. One that cannot be read
-/// leaves the address unknown: those before it may be the client's own words.
+/// The last hop in `X-Forwarded-For` that is not a trusted proxy, searched from the peer backwards. After an unreadable
+/// entry, the address is unknown, because the client may have written all entries before it.
 fn forwarded_ip(headers: &HeaderMap, peer: Option<IpAddr>, settings: &Settings) -> Option<IpAddr> {
     let lines = headers.get_all(FOR).iter().map(HeaderValue::as_bytes);
     let lines: Vec<_> = lines.collect();
@@ -168,16 +206,15 @@ fn forwarded_ip(headers: &HeaderMap, peer: Option<IpAddr>, settings: &Settings) 
     ip
 }
 
-/// An address as proxies write it: with a port or without, and one of IPv6 in brackets or without.
+/// Parses an address as proxies write it: with or without a port, and IPv6 with or without brackets.
 fn ip_of(hop: &str) -> Option<IpAddr> {
     let bare = hop.strip_prefix('[').and_then(|hop| hop.strip_suffix(']'));
     let with_port = || hop.parse().ok().map(|address: SocketAddr| address.ip());
     bare.unwrap_or(hop).parse().ok().or_else(with_port)
 }
 
-/// The peer that axum knows, when the program was served with `ConnectInfo`.
+/// The peer address from axum, if the program serves with `ConnectInfo`.
 fn embedded_peer(req: &Request) -> Option<SocketAddr> {
-    #[cfg(feature = "admin")]
     if let Some(axum::extract::ConnectInfo(peer)) = req
         .extensions()
         .get::<axum::extract::ConnectInfo<SocketAddr>>()
@@ -194,19 +231,33 @@ fn embedded_peer(req: &Request) -> Option<SocketAddr> {
     None
 }
 
-/// The host that a request is for, with its port.
+/// The host of a request with its port.
 pub(super) fn host_of(req: &Request) -> Option<HeaderValue> {
     req.headers()
         .get(header::HOST)
         .cloned()
-        .or_else(|| HeaderValue::from_str(req.uri().authority()?.as_str()).ok())
+        .or_else(|| host_value(req.uri().authority()?.as_str()))
 }
 
-/// Refuses what is above a limit or could be read in two ways. `served`: it came over a connection of ours, and
-/// was not made by a program, which may leave `Host` to the target.
+/// An authority as a header value. A new value costs two allocations, and most requests name the host of the last one.
+fn host_value(authority: &str) -> Option<HeaderValue> {
+    thread_local! { static LAST: RefCell<Option<HeaderValue>> = const { RefCell::new(None) }; }
+    LAST.with_borrow_mut(|last| {
+        if last
+            .as_ref()
+            .is_none_or(|last| last.as_bytes() != authority.as_bytes())
+        {
+            *last = HeaderValue::from_str(authority).ok();
+        }
+        last.clone()
+    })
+}
+
+/// Rejects requests that exceed a limit or are ambiguous. `served`: the request came over a connection. Requests that a
+/// program creates may omit `Host`.
 pub(super) fn check(req: &Request, settings: &Settings, served: bool) -> Result<(), Error> {
     check_limits(req, &settings.limits).map_err(too_large)?;
-    // Where a request ends is as doubtful as the rest of it: nothing more is read from its connection.
+    // The end of an ambiguous request is uncertain too, so its connection is closed.
     let ends =
         |error: Error| error.with_header(header::CONNECTION, HeaderValue::from_static("close"));
     let bad = |why: &str| Err(ends(Error::new(ErrorKind::BadRequest).with_detail(why)));
@@ -242,11 +293,13 @@ pub(super) fn check(req: &Request, settings: &Settings, served: bool) -> Result<
     }
     let authority = req.uri().authority();
     match (host, authority) {
-        (None, None) if req.version() >= Version::HTTP_11 => return bad("the request has no Host"),
+        (None, None) if served && req.version() >= Version::HTTP_11 => {
+            return bad("the request has no Host");
+        }
         (None, Some(_)) if served && req.version() == Version::HTTP_11 => {
             return bad("the request has no Host");
         }
-        (Some(host), _) if !valid_host(host.as_bytes()) => return bad("Host is no host"),
+        (Some(host), _) if !valid_host(host.as_bytes()) => return bad("invalid Host header"),
         (Some(host), Some(authority))
             if !same_host(host.as_bytes(), authority.as_str(), req.uri().scheme_str()) =>
         {
@@ -255,13 +308,13 @@ pub(super) fn check(req: &Request, settings: &Settings, served: bool) -> Result<
         _ => {}
     }
     if authority.is_some_and(|a| a.as_str().contains('@')) {
-        return bad("the request target holds credentials");
+        return bad("the request target contains credentials");
     }
     Ok(())
 }
 
-/// Whether it is a host, with a port or without, that any upstream can be told of (RFC 3986 §3.2.2). A name or an
-/// address of version 4 is known at a glance; what else there is, `http` parses.
+/// Whether a host, with or without a port, is valid (RFC 3986 §3.2.2). Names and IPv4 addresses take a fast path;
+/// `http` parses everything else.
 fn valid_host(host: &[u8]) -> bool {
     let plain = |b: &u8| matches!(b, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_');
     match host.iter().position(|b| !plain(b)) {
@@ -277,12 +330,9 @@ fn same_host(host: &[u8], authority: &str, scheme: Option<&str>) -> bool {
     } else {
         ":80"
     };
-    let bare = |text: &[u8]| {
-        text.strip_suffix(default.as_bytes())
-            .unwrap_or(text)
-            .to_ascii_lowercase()
-    };
-    bare(host) == bare(authority.as_bytes())
+    let host = host.strip_suffix(default.as_bytes()).unwrap_or(host);
+    let authority = authority.strip_suffix(default).unwrap_or(authority);
+    host.eq_ignore_ascii_case(authority.as_bytes())
 }
 
 fn too_large(status: StatusCode) -> Error {
@@ -297,10 +347,9 @@ fn too_large(status: StatusCode) -> Error {
 mod tests {
     use super::*;
     use crate::server::TlsInfo;
-    use std::sync::Arc;
 
     #[test]
-    fn hooks_see_the_tls_session_of_the_connection() {
+    fn hooks_see_the_tls_session() {
         let peer = SocketAddr::from(([203, 0, 113, 7], 1234));
         let seen = |tls: Option<TlsInfo>| {
             let conn = Arc::new(ConnInfo::new(peer, peer, tls, None));

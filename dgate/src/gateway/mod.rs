@@ -1,4 +1,4 @@
-//! The gateway itself: what a program mounts, calls or serves.
+//! The gateway, which programs mount, call or serve. Floor 11.
 //!
 //! ```no_run
 //! # async fn run() -> dgate::Result<()> {
@@ -7,104 +7,117 @@
 //! ```
 
 mod access;
-mod builder;
+mod declared;
+mod error;
 mod ingress;
+mod layers;
+mod listen;
+mod origin;
 mod settings;
 mod storage;
 mod trailers;
 
-pub use builder::{Builder, StartError};
-#[cfg(feature = "cli")]
-pub(crate) use builder::{Declared, apply_bundle, take_declared};
+pub(crate) use declared::{Declared, apply_bundle, take_declared};
+pub use error::StartError;
 pub use settings::Settings;
-#[cfg(all(feature = "cli", feature = "sled"))]
 pub(crate) use storage::open as open_storage;
 
 use crate::control::Control;
 use crate::server::ConnInfo;
+use crate::snapshot::extractors::add_connect_info;
 use crate::snapshot::{Current, Routed, Site};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dgate_core::body::boxed;
-use dgate_core::layer::{body_limit, headers, trace};
-use dgate_core::pipeline::Answer;
+use dgate_core::error::catch_panic;
+use dgate_core::layer::{headers, trace};
 use dgate_core::upstream::TunnelGuard;
-use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, Request, Response};
+use dgate_core::{
+    BoxError, BoxFuture, Error, ErrorKind, Exchange, Pipeline, PipelineLayer, Request, Response,
+};
 use http::{HeaderValue, header};
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::task::{Context, Poll, ready};
 use tower_service::Service;
 
-/// A gateway. Cloning costs one count; it answers requests as a tower `Service` whose error is `Infallible`,
-/// so it mounts in axum as `fallback_service`, and needs no socket to be tested.
+/// A gateway. Cloning it costs one reference count. It is a tower `Service` with the error type `Infallible`, so it can
+/// be an axum `fallback_service`, and tests need no socket.
 #[derive(Clone)]
 pub struct DGate(Arc<Shared>);
 
 struct Shared {
     edge: Arc<Edge>,
-    /// The router inside the program's own layers; absent when there are none, which saves a box.
+    /// The router inside the program's own layers. `None` without such layers, which saves a box.
     layered: Option<Pipeline>,
     control: Arc<Control>,
+    /// Set once if this gateway is part of a cluster.
+    #[cfg(feature = "cluster")]
+    cluster: std::sync::OnceLock<Arc<crate::cluster::Cluster>>,
 }
 
-/// What every request passes: settings and the current snapshot.
+/// The settings and the current snapshot, which every request uses.
 struct Edge {
     settings: ArcSwap<Settings>,
     snapshot: Current,
-    /// The port of the first TLS listener; 0 while there is none.
-    https_port: AtomicU16,
+    /// The target port of `redirect_https`.
+    https: access::Https,
 }
 
 impl DGate {
-    /// Starts a gateway.
-    pub fn builder() -> Builder {
-        Builder::default()
-    }
-
-    fn new(
-        settings: Settings,
-        control: Control,
-        layer: impl FnOnce(Pipeline) -> Option<Pipeline>,
-    ) -> Self {
+    pub(crate) fn new(settings: Settings, control: Control, layers: &[PipelineLayer]) -> Self {
         let edge = Arc::new(Edge {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
-            https_port: AtomicU16::new(0),
+            https: access::Https::default(),
         });
-        let layered = layer(Pipeline::of(RouteAll(edge.clone())));
+        let layered = layers::stack(&edge, layers);
         Self(Arc::new(Shared {
             edge,
             layered,
             control: Arc::new(control),
+            #[cfg(feature = "cluster")]
+            cluster: std::sync::OnceLock::new(),
         }))
     }
 
-    /// Where the configuration is changed.
+    /// The control plane, which changes the configuration.
     pub fn control(&self) -> &Arc<Control> {
         &self.0.control
     }
 
-    /// The settings in force.
+    /// The cluster that this gateway is part of.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn cluster(&self) -> Option<&Arc<crate::cluster::Cluster>> {
+        self.0.cluster.get()
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn set_cluster(&self, cluster: Arc<crate::cluster::Cluster>) {
+        let _ = self.0.cluster.set(cluster);
+        self.0.control.supervise_rollouts();
+    }
+
+    /// The current settings.
     pub fn settings(&self) -> Arc<Settings> {
         self.0.edge.settings.load_full()
     }
 
-    /// Puts other settings in force, for requests that begin from now on.
+    /// Replaces the settings for new requests.
     pub fn set_settings(&self, settings: Settings) {
         self.0.edge.settings.store(Arc::new(settings));
     }
 
-    /// Says where `redirect_https` leads.
+    /// Sets the port for `redirect_https`: that of the first TLS listener. `direct`: clients reach this gateway
+    /// directly on port 80.
     #[cfg(feature = "tls")]
-    pub(crate) fn set_https_port(&self, port: u16) {
-        self.0.edge.https_port.store(port, Ordering::Relaxed);
+    pub(crate) fn set_https_port(&self, port: u16, direct: bool) {
+        self.0.edge.https.set(port, direct);
     }
 
-    /// Answers one request of a connection, or of a program when there is none.
+    /// Answers a request from a connection, or from a program if there is none.
     pub(crate) fn handle(
         &self,
         conn: Option<&Arc<ConnInfo>>,
@@ -113,10 +126,10 @@ impl DGate {
     ) -> Handling {
         let edge = &self.0.edge;
         let settings = edge.settings.load();
-        // Before the gateway adds headers of its own, which do not count.
+        // Before the gateway adds headers, which do not count towards the limits.
         let sound = ingress::check(&req, &settings, conn.is_some());
         let host = ingress::host_of(&req);
-        let client = ingress::client(&mut req, host.as_ref(), conn.map(|c| &**c), &settings);
+        let client = ingress::client(&mut req, host.as_ref(), conn, &settings);
         let ctx = trace::begin(&mut req, client);
         let record = trace::Record::new(ctx.clone(), &req)
             .expose_module_errors(settings.expose_module_errors);
@@ -124,6 +137,7 @@ impl DGate {
             Err(error) => Err(error),
             Ok(()) => {
                 ctx.adopt_upgrade(&mut req);
+                settings.limit_buffering(&ctx);
                 if let Some(auth) = conn.and_then(|c| c.tls.as_ref()?.client_auth.as_ref()) {
                     access::let_in(&ctx, auth.clone());
                 }
@@ -133,10 +147,13 @@ impl DGate {
                     ctx.vars().insert(tunnels.clone());
                 }
                 match &self.0.layered {
-                    Some(layered) => Ok(layered.answer_in(ctx, req)),
+                    Some(layered) => {
+                        add_connect_info(&ctx, &mut req);
+                        catch_panic(|| layered.answer_in(ctx, req))
+                    }
                     None => edge
                         .routed(&ctx, &mut req, host.as_ref(), settings.max_body)
-                        .map(|pipeline| pipeline.answer_in(ctx, req)),
+                        .and_then(|pipeline| catch_panic(|| pipeline.answer_in(ctx, req))),
                 }
             }
         };
@@ -148,9 +165,9 @@ impl DGate {
     }
 }
 
-/// The future of one request: a named type, so that a server keeps it without a box of its own.
+/// The future of a request. It is a named type, so that a server can store it without a box.
 pub(crate) struct Handling {
-    /// Present when there are headers to set on the answer.
+    /// Set if the response gets additional headers.
     decorated: Option<Arc<Edge>>,
     record: Option<trace::Record>,
     work: Result<BoxFuture<Result<Response, BoxError>>, Option<Error>>,
@@ -161,8 +178,14 @@ impl Future for Handling {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
+        if let Some(record) = &this.record {
+            record.exchange().check_client();
+        }
         let result = match &mut this.work {
-            Ok(work) => ready!(work.as_mut().poll(cx)),
+            Ok(work) => match catch_panic(|| work.as_mut().poll(cx)) {
+                Ok(polled) => ready!(polled),
+                Err(panic) => Err(panic.into()),
+            },
             Err(error) => Err(error
                 .take()
                 .expect("a future is not polled after it has ended")
@@ -174,17 +197,14 @@ impl Future for Handling {
             .expect("a future is not polled after it has ended");
         let mut response = record.finish(result);
         if let Some(edge) = &this.decorated {
-            headers::set(
-                response.headers_mut(),
-                &edge.settings.load().response_headers,
-            );
+            headers::set_on(&mut response, &edge.settings.load().response_headers);
         }
         Poll::Ready(response)
     }
 }
 
 impl Edge {
-    /// Finds the route and puts a limit on the body: its own, or else `max_body`.
+    /// Finds the route and limits the body to the route's own limit, or to `max_body`.
     fn routed(
         &self,
         ctx: &Exchange,
@@ -197,47 +217,45 @@ impl Edge {
         let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
         let site = snapshot.site(host);
         if let Some(access) = site.and_then(Site::access)
-            && let Some(redirect) = access::check(access, ctx, req, host, &self.https_port)?
+            && let Some(redirect) = access::check(access, ctx, req, host, &self.https)?
         {
             return Ok(redirect);
         }
-        match site.map_or(Routed::NotFound, |site| site.route(req)) {
-            Routed::Route(route, params) => {
+        let routed = match site.map(|site| (site, snapshot.split(site))) {
+            None => Ok(Routed::NotFound),
+            Some((site, None)) => site.resolve(ctx, req),
+            Some((site, Some(split))) => split.resolve(site, ctx, req, max_body),
+        };
+        let error = match routed {
+            Ok(Routed::Route(route, params)) => {
                 ctx.set_route(route.info.clone(), params);
-                if let Some(limit) = route.max_body.or(max_body) {
-                    body_limit::apply(req, limit)?;
-                }
-                Ok(route.pipeline.clone())
+                return match route.max_body.or(max_body) {
+                    Some(limit) => match route.limit_body(req, limit) {
+                        Ok(()) => Ok(route.pipeline.clone()),
+                        Err(error) => route.refuse(error),
+                    },
+                    None => Ok(route.pipeline.clone()),
+                };
             }
-            Routed::MethodNotAllowed(methods) => {
+            Ok(Routed::MethodNotAllowed(methods)) => {
                 let allow = methods.allow_header();
                 let error = Error::new(ErrorKind::MethodNotAllowed)
                     .with_detail(format!("this path takes {allow}"));
-                Err(match HeaderValue::from_str(&allow) {
+                match HeaderValue::from_str(&allow) {
                     Ok(value) => error.with_header(header::ALLOW, value),
                     Err(_) => error,
-                })
+                }
             }
-            Routed::NotFound => Err(Error::new(ErrorKind::NoRoute).with_detail(format!(
-                "no route takes {} {}",
+            Ok(Routed::NotFound) => Error::new(ErrorKind::NoRoute).with_detail(format!(
+                "no route matches {} {}",
                 req.method(),
                 req.uri().path()
-            ))),
-        }
-    }
-}
-
-/// The router as the innermost service of the program's own layers.
-struct RouteAll(Arc<Edge>);
-
-impl Answer for RouteAll {
-    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let ctx = Exchange::ensure(&mut req);
-        let max_body = self.0.settings.load().max_body;
-        let host = ingress::host_of(&req);
-        match self.0.routed(&ctx, &mut req, host.as_ref(), max_body) {
-            Ok(pipeline) => pipeline.answer(req),
-            Err(error) => Box::pin(std::future::ready(Err(error.into()))),
+            )),
+            Err(error) => error,
+        };
+        match site {
+            Some(site) => site.refuse(error),
+            None => Err(error),
         }
     }
 }

@@ -1,34 +1,39 @@
-//! The settings that a request meets, made from the configuration file. They can change while it runs.
+//! The settings from the configuration file that apply to every request. They can change at run time.
 
-use crate::config::Config;
+use crate::config::{Config, LimitsConfig, Size};
 use crate::server::ConnLimits;
 use crate::snapshot::Globals;
-use dgate_core::upstream::Via;
+use dgate_core::Exchange;
+use dgate_core::upstream::{HeaderCase, Via};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ipnet::IpNet;
 use std::time::Duration;
 
-/// What of the configuration concerns every request.
+/// The settings that apply to every request.
 #[non_exhaustive]
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Peers whose `X-Forwarded-*` are believed.
+    /// Peers whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// Headers on every response.
+    /// Headers for every response.
     pub response_headers: HeaderMap,
-    /// Largest request body of routes that say nothing else.
+    /// Maximum size of a request body for routes without their own limit.
     pub max_body: Option<u64>,
-    /// Whether a client is told what a module threw.
+    /// Maximum size of a request body that hooks read into memory. `None`: `max_body` where that is set, or else 10 MiB.
+    pub max_buffered_body: Option<u64>,
+    /// Spelling of header names in HTTP/1 responses.
+    pub header_case: HeaderCase,
+    /// Whether responses include the exceptions of modules.
     pub expose_module_errors: bool,
-    /// Limits of connections and heads.
+    /// Limits for connections and request heads.
     pub limits: ConnLimits,
-    /// Connections at one time.
+    /// Maximum number of connections.
     pub max_connections: Option<usize>,
-    /// Connections at one time from one address.
+    /// Maximum number of connections per client address.
     pub max_connections_per_ip: Option<u32>,
-    /// Threads that serve; 0 is one a core. Read when a server starts.
+    /// Number of worker threads. 0 means one per core. Read when a server starts.
     pub workers: usize,
-    /// How long a drain may take.
+    /// Time limit for a graceful shutdown.
     pub shutdown_timeout: Duration,
 }
 
@@ -39,7 +44,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The settings of a configuration, which is checked already.
+    /// Creates the settings from a validated configuration.
     pub fn new(config: &Config) -> Self {
         let (proxy, limits) = (&config.proxy, &config.proxy.limits);
         let header = |(name, value): (&String, &String)| {
@@ -52,6 +57,10 @@ impl Settings {
             trusted_proxies: proxy.trusted_proxies.clone(),
             response_headers: proxy.response_headers.iter().filter_map(header).collect(),
             max_body: limits.max_body.get().map(|s| s.bytes()),
+            max_buffered_body: limits
+                .max_buffered_body
+                .map(|limit| limit.get().map_or(u64::MAX, Size::bytes)),
+            header_case: proxy.header_case,
             expose_module_errors: proxy.expose_module_errors,
             limits: ConnLimits {
                 max_header_bytes: limits.max_header_bytes.as_usize(),
@@ -66,6 +75,18 @@ impl Settings {
             workers: proxy.workers,
             shutdown_timeout: proxy.shutdown_timeout.into(),
         }
+    }
+
+    /// Tells an exchange how much of its request body hooks may read into memory.
+    pub(super) fn limit_buffering(&self, ctx: &Exchange) {
+        let default = match self.max_body.unwrap_or(u64::MAX) {
+            unset if unset == LimitsConfig::MAX_BODY.bytes() => {
+                LimitsConfig::MAX_BUFFERED_BODY.bytes()
+            }
+            set => set,
+        };
+        let set = self.max_buffered_body;
+        ctx.set_max_buffered_body(set.unwrap_or(default), set.is_some());
     }
 
     /// The part of a configuration that is compiled into routes.

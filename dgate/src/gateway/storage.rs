@@ -1,4 +1,4 @@
-//! Where a gateway's state is kept: opened from the configuration before anything else.
+//! Opens the storage of a gateway according to its configuration.
 
 use super::StartError;
 use crate::config::StorageConfig;
@@ -6,7 +6,7 @@ use crate::control::Ledger;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Opens the storage that a configuration names, relative to `base`; without one, everything is in memory.
+/// Opens the configured storage, relative to `base`. Without a configuration, everything is in memory.
 pub(crate) fn open(config: Option<&StorageConfig>, base: &Path) -> Result<Arc<Ledger>, StartError> {
     let ledger = match config {
         None => Ledger::in_memory().map_err(|e| StartError::Storage(e.to_string()))?,
@@ -30,7 +30,7 @@ fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
     let variable = std::env::var("DGATE_SECRET_KEY").ok();
     let variable = variable.filter(|text| !text.trim().is_empty());
     let file = key_file.clone().unwrap_or_else(|| path.join(KEY_FILE));
-    // Another key would open nothing, and would stand where the lost one belongs.
+    // A new key could not decrypt the stored values, and would take the place of the lost one.
     if variable.is_none() && !file.exists() && Ledger::is_kept_in(&*store).map_err(unread)? {
         return Err(failed(format!(
             "storage {}: its key file {} is missing: put it back, or set DGATE_SECRET_KEY; without the key, start \
@@ -53,7 +53,7 @@ fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
 #[cfg(not(feature = "sled"))]
 fn on_disk(_: &StorageConfig, _: &Path) -> Result<Ledger, StartError> {
     Err(StartError::Storage(
-        "this build keeps nothing on disk: build with feature `sled`, or leave `storage` out"
+        "this build does not support storage on disk: build with feature `sled`, or remove `storage`"
             .to_owned(),
     ))
 }

@@ -1,7 +1,7 @@
-//! The trailers of requests: they pass on, but for what no header of a client may say either. Some upstreams add them to the
-//! headers (RFC 9110 §6.5.1 lets only those that know a field do so).
+//! Restricts the trailers of requests: removes those that clients must not send as headers. Some upstreams merge
+//! trailers into the headers, although RFC 9110 §6.5.1 allows that only for known fields.
 
-use super::ingress::tells_origin;
+use super::origin::tells_origin;
 use bytes::Bytes;
 use dgate_core::authenticate::{claims_identity, drop_all};
 use dgate_core::{Body, Request};
@@ -10,7 +10,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// Puts the restriction on a body that can have trailers: one in chunks, or of HTTP/2.
+/// Restricts bodies that can have trailers: those with chunked encoding or over HTTP/2.
 pub(super) fn restrict(req: &mut Request) {
     let body = req.body();
     let chunked = req.version() >= Version::HTTP_2 || body.size_hint().exact().is_none();

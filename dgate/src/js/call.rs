@@ -1,4 +1,4 @@
-//! One run of a hook, as host functions see it: whose it is, what it may still do, and what it has left running.
+//! The state of one hook run for host functions: its module, its remaining limits and its unfinished operations.
 //! `invocation` drives it.
 
 use super::bridge::channel::Channel;
@@ -12,52 +12,57 @@ use rquickjs::{Ctx, Exception, Result};
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-/// One run of a hook, as the Rust side sees it.
+/// One run of a hook.
 pub(crate) struct Call {
     pub(crate) id: u64,
     pub(crate) module: Arc<Meta>,
     exchange: Held,
     /// Nanoseconds spent in the engine so far.
     pub(crate) spent: AtomicU64,
+    /// Whether a chunk of a stream has passed since the last entry began.
+    streamed: AtomicBool,
+    /// Nanoseconds from the start of the invocation until its time limits last started again.
+    renewed: AtomicU64,
     fetches: AtomicU32,
-    /// The first limit that was passed: it ended the invocation with everything that it had begun.
+    /// The first exceeded limit. It ended the invocation with all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
-    /// Where the limit of its time in the engine found it, unless that was in a job, as after an `await`.
+    /// The stack at which the CPU limit interrupted the code. Not set if that was in a job, such as after an `await`.
     pub(crate) interrupted: OnceLock<String>,
-    /// Ended: nothing new may be started.
+    /// Whether the invocation has ended, so that no new operations may start.
     pub(crate) closed: AtomicBool,
-    /// Errors of bodies that were read, so that what a hook fails with keeps its kind.
+    /// Errors of read bodies. If the hook fails with one of them, the error keeps its kind.
     pub(crate) errors: Mutex<Vec<Error>>,
-    /// Work that goes on after the answer: `waitUntil` and streams that are being sent.
+    /// Number of background operations after the response: `waitUntil` and streams that are being sent.
     pub(crate) background: AtomicU32,
     /// The streams that are being sent.
     streams: Mutex<Vec<Arc<Channel>>>,
-    /// Timeouts of signals that run: operations that no other invocation can wait for.
+    /// Number of running timeouts of signals. Other invocations cannot wait for these operations.
     timeouts: AtomicU32,
-    /// Operations that others' code has begun for this invocation, which has not polled them yet.
+    /// Operations that another invocation's code has started for this one, and that it has not polled yet.
     inherited: Mutex<Vec<Started>>,
-    /// The engine has something for this invocation, as when a watched promise has settled.
+    /// Whether the engine has a result for this invocation, such as a settled promise.
     pub(crate) settled: AtomicBool,
-    /// The engine knows it by its number.
+    /// Whether the engine has registered its id.
     pub(crate) registered: AtomicBool,
     pub(crate) waker: AtomicWaker,
 }
 
-/// The exchange of an invocation. What the module keeps in its globals, such as `ctx`, keeps the exchange too.
+/// The exchange of an invocation. If the module stores `ctx` in a global, that keeps the exchange too.
 pub(crate) enum Held {
     Kept(Exchange),
-    /// With `isolation: request` the exchange keeps the engine with all its globals. Whatever runs there belongs to
-    /// this exchange, and the invocation keeps it meanwhile.
+    /// With `isolation: request`, the exchange owns the engine with all its globals. A strong reference in the call
+    /// would be a cycle, so the running invocation holds the exchange instead.
     Keeper(WeakExchange),
 }
 
 /// A limit of an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// Time in the engine.
+    /// CPU time in the engine.
     Cpu,
-    /// Time from begin to end.
+    /// Total time.
     Wall,
     /// Memory of the runtime.
     Memory,
@@ -68,7 +73,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// The word in metrics and messages.
+    /// The word for metrics and messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cpu => "cpu",
@@ -88,6 +93,8 @@ impl Call {
             module,
             exchange,
             spent: AtomicU64::new(0),
+            streamed: AtomicBool::new(false),
+            renewed: AtomicU64::new(0),
             fetches: AtomicU32::new(0),
             exceeded: OnceLock::new(),
             interrupted: OnceLock::new(),
@@ -103,7 +110,7 @@ impl Call {
         })
     }
 
-    /// What it runs for.
+    /// The exchange.
     pub(crate) fn exchange(&self) -> Cow<'_, Exchange> {
         match &self.exchange {
             Held::Kept(exchange) => Cow::Borrowed(exchange),
@@ -114,7 +121,7 @@ impl Call {
         }
     }
 
-    /// The exchange, where the call itself does not keep it.
+    /// The exchange, if the call does not hold it itself.
     pub(crate) fn keeper(&self) -> Option<Exchange> {
         match &self.exchange {
             Held::Kept(_) => None,
@@ -122,10 +129,31 @@ impl Call {
         }
     }
 
-    /// Counts one `fetch`.
+    /// Records that a chunk of a stream has arrived or was sent.
+    pub(crate) fn chunk_passed(&self) {
+        self.streamed.store(true, Relaxed);
+    }
+
+    /// Returns whether a chunk has passed since the last call.
+    pub(super) fn has_streamed(&self) -> bool {
+        self.streamed.load(Relaxed) && self.streamed.swap(false, Relaxed)
+    }
+
+    /// Starts `cpu` and `wall` again, at this age of the invocation. Returns the CPU time until now.
+    pub(super) fn renew(&self, age: Duration) -> Duration {
+        self.renewed.store(age.as_nanos() as u64, Relaxed);
+        Duration::from_nanos(self.spent.swap(0, Relaxed))
+    }
+
+    /// The age at which the invocation exceeds `wall`.
+    pub(super) fn wall(&self) -> Duration {
+        Duration::from_nanos(self.renewed.load(Relaxed)) + self.module.limits.wall
+    }
+
+    /// Counts a call of `fetch`.
     ///
     /// # Errors
-    /// When that is one too many; the invocation ends as soon as the engine is left.
+    /// The limit is exceeded. The invocation ends as soon as the engine returns.
     pub(crate) fn count_fetch(&self, ctx: &Ctx<'_>) -> Result<()> {
         let limit = self.module.limits.fetches;
         if self.fetches.fetch_add(1, Relaxed) < limit {
@@ -138,20 +166,20 @@ impl Call {
         ))
     }
 
-    /// Notes a stream that is being sent; it ends with the invocation at the latest.
+    /// Registers a stream that is being sent. It ends with the invocation at the latest.
     pub(crate) fn sends(&self, stream: Arc<Channel>) {
         let mut streams = self.streams.lock();
         streams.retain(|known| !known.is_over());
         streams.push(stream);
     }
 
-    /// How many streams are being sent.
+    /// Number of streams that are being sent.
     pub(crate) fn sending(&self) -> usize {
         let streams = self.streams.lock();
         streams.iter().filter(|stream| !stream.is_over()).count()
     }
 
-    /// Breaks off the streams that have not ended.
+    /// Aborts all unfinished streams.
     pub(crate) fn break_off(&self) {
         for stream in self.streams.lock().drain(..) {
             stream.end(Err(self.broken()));
@@ -161,39 +189,39 @@ impl Call {
     fn broken(&self) -> Error {
         match self.exceeded.get() {
             Some(limit) => {
-                Error::new(ErrorKind::ModuleLimit).with_detail(self.module.limit(*limit))
+                Error::new(ErrorKind::ModuleLimit).with_private_detail(self.module.limit(*limit))
             }
-            None => Error::new(ErrorKind::Module).with_detail(format!(
-                "a stream of module `{}` ended before it was whole",
+            None => Error::new(ErrorKind::Module).with_private_detail(format!(
+                "a stream of module `{}` ended before it was complete",
                 self.module.name
             )),
         }
     }
 
-    /// How many timeouts of signals run.
+    /// Number of running timeouts of signals.
     pub(crate) fn timeouts(&self) -> usize {
         self.timeouts.load(Relaxed) as usize
     }
 
-    /// Gives it operations that were begun for it.
+    /// Adds operations that were started for this invocation.
     pub(crate) fn inherit(&self, mut operations: Vec<Started>) {
         self.inherited.lock().append(&mut operations);
         self.call_back();
     }
 
-    /// Takes what [`Self::inherit`] gave.
+    /// Takes the operations added with [`Self::inherit`].
     pub(crate) fn inherited(&self) -> Vec<Started> {
         std::mem::take(&mut self.inherited.lock())
     }
 
-    /// Makes it enter the engine.
+    /// Makes the invocation enter the engine again.
     pub(crate) fn call_back(&self) {
         self.settled.store(true, Relaxed);
         self.waker.wake();
     }
 }
 
-/// A timeout of a signal, while it runs.
+/// A running timeout of a signal.
 pub(crate) struct Timeout(Arc<Call>);
 
 impl Timeout {

@@ -1,36 +1,42 @@
-//! The time of one engine: when its entry began, when it must end, and what it spent.
+//! Measures the time in an engine: when an entry began, when it must end, and how much CPU time it used.
 //!
-//! What counts is time on a core. To ask the system for it takes longer than a small hook, so that a thread does it
-//! only when its last answer is old, and after entries that took long.
+//! The limits apply to CPU time. Reading it takes longer than a small hook, so a thread does it only if its last value
+//! is old, and after long entries.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How old a thread's answer may be when an entry begins: what the thread did since then counts as well.
+/// Maximum age of a thread's value at the start of an entry. The CPU time since then is counted too.
 const FRESH: Duration = Duration::from_millis(1);
 
-/// Entries above this are slow: their time on the core is looked up.
+/// After entries longer than this, the CPU time is read.
 pub(super) const SLOW: Duration = Duration::from_micros(200);
 
+/// The CPU time for reading the exception of an interrupt.
+const EXTRA: Duration = Duration::from_millis(5);
+
 thread_local! {
-    /// What this thread last learnt of its time on a core, and when.
+    /// The last measured CPU time of this thread, and when it was read.
     static KNOWN: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
 }
 
-/// See the top of this file. The engine's interrupt handler and the watchdog have it too.
+/// The clock of an engine, as described at the top of this file. The engine's interrupt handler and the watchdog share
+/// it.
 pub(crate) struct Clock {
     base: Instant,
-    /// Nanoseconds since `base`; 0 while nobody is in the engine.
+    /// Nanoseconds since `base`. 0 while no thread is in the engine.
     begun: AtomicU64,
-    /// The module that runs, by its place in its group.
+    /// The running module, by its index in the group.
     place: AtomicUsize,
     deadline: AtomicU64,
     budget: AtomicU64,
-    /// The thread's time on a core at the beginning, in nanoseconds.
+    /// The thread's CPU time at the start, in nanoseconds.
     cpu: AtomicU64,
     tripped: AtomicBool,
+    /// Whether the watchdog checks this engine.
+    watched: AtomicBool,
 }
 
 impl Clock {
@@ -43,6 +49,7 @@ impl Clock {
             budget: AtomicU64::new(0),
             cpu: AtomicU64::new(0),
             tripped: AtomicBool::new(false),
+            watched: AtomicBool::new(false),
         })
     }
 
@@ -50,14 +57,14 @@ impl Clock {
         nanos(self.base.elapsed())
     }
 
-    /// An entry begins, which may take so long.
+    /// Starts an entry with a time limit.
     pub(super) fn enter(&self, place: usize, budget: Duration) {
         self.place.store(place, Relaxed);
         let now = self.arm(budget);
         self.begun.store(now.max(1), Relaxed);
     }
 
-    /// Gives the thread that is in the engine so much time from now on.
+    /// Sets the remaining time of the thread in the engine.
     pub(super) fn arm(&self, budget: Duration) -> u64 {
         let at = Instant::now();
         let cpu = match KNOWN.get() {
@@ -72,8 +79,8 @@ impl Clock {
         now
     }
 
-    /// Whether the time is over; the engine asks every 0.2 ms of JavaScript, and loops of ours do. A thread that
-    /// was only waiting for a core has spent nothing.
+    /// Whether the time is over. The engine asks every 0.2 ms of JavaScript, and native loops ask too. Time in which
+    /// the thread only waited for a core does not count.
     pub(super) fn over(&self) -> bool {
         let now = self.now();
         if now < self.deadline.load(Relaxed) {
@@ -88,12 +95,38 @@ impl Clock {
         true
     }
 
+    /// Allows a little more CPU time if the engine was interrupted. Reading the exception calls getters, and a second
+    /// interrupt would lose its stack.
+    pub(super) fn with_extra_time<T>(&self, read: impl FnOnce() -> T) -> T {
+        if !self.tripped() {
+            return read();
+        }
+        let budget = self.budget.swap(self.on_core() + nanos(EXTRA), Relaxed);
+        let result = read();
+        self.budget.store(budget, Relaxed);
+        self.deadline.store(0, Relaxed);
+        result
+    }
+
+    /// Whether the time may be over. Only the thread in the engine can tell, with [`Self::over`].
+    pub(super) fn is_due(&self) -> bool {
+        self.now() >= self.deadline.load(Relaxed)
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.watched.load(Relaxed)
+    }
+
+    pub(super) fn set_watched(&self, watched: bool) {
+        self.watched.store(watched, Relaxed);
+    }
+
     /// Whether the time was over, so that the engine was interrupted.
     pub(super) fn tripped(&self) -> bool {
         self.tripped.load(Relaxed)
     }
 
-    /// How long the entry took up to now, and how much of that on a core.
+    /// The duration of the entry so far, and its CPU time.
     pub(super) fn spent(&self) -> (Duration, Duration) {
         let took = self.now().saturating_sub(self.begun.load(Relaxed));
         let spent = match took > nanos(SLOW) {
@@ -107,7 +140,7 @@ impl Clock {
         nanos(thread_time(Instant::now())).saturating_sub(self.cpu.load(Relaxed))
     }
 
-    /// The entry has ended.
+    /// Ends the entry.
     pub(super) fn leave(&self) {
         self.begun.store(0, Relaxed);
     }
@@ -117,12 +150,11 @@ impl Clock {
         self.begun.load(Relaxed) > 0
     }
 
-    /// The entry that runs: its beginning, which tells it from others, how long it has taken, and the place of its
-    /// module.
-    pub(super) fn running(&self) -> Option<(u64, Duration, usize)> {
+    /// The current entry: its duration, and the index of its module.
+    pub(super) fn running(&self) -> Option<(Duration, usize)> {
         let begun = self.begun.load(Relaxed);
         let took = Duration::from_nanos(self.now().saturating_sub(begun));
-        (begun > 0).then(|| (begun, took, self.place.load(Relaxed)))
+        (begun > 0).then(|| (took, self.place.load(Relaxed)))
     }
 }
 
@@ -130,7 +162,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The time of this thread on a core.
+/// The CPU time of this thread.
 fn thread_time(at: Instant) -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     let time = Duration::new(

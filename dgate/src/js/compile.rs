@@ -1,8 +1,8 @@
-//! From the sources of a namespace to groups of bytecode.
+//! Compiles the sources of a namespace to groups of bytecode.
 //!
-//! Every source is transpiled; its imports are checked against what the others export, since the engine would
-//! say that only when a module is linked; modules that import each other become a group; a group whose sources
-//! did not change is taken over with its slots.
+//! Each source is transpiled. Its imports are checked against the exports of the other modules, because the engine
+//! would report errors only when it links a module. Modules that import each other form a group. A group with unchanged
+//! sources is reused together with its slots.
 
 mod bytecode;
 mod imports;
@@ -10,7 +10,7 @@ mod imports;
 use super::group::Group;
 use super::module::{HOOKS, Hook, Inner, JsModule, Limits, Meta, Permissions};
 use super::services::Services;
-use super::slot::{Code, Slot};
+use super::slot::{Code, Slot, sibling};
 use super::store::{SecretStore, StateStore};
 use super::trace::{self, Maps};
 use crate::resource::{Isolation, Language, Module};
@@ -22,21 +22,23 @@ use imports::{check_imports, groups, misspelt, specifiers};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use time::OffsetDateTime;
 
-/// What the modules of one gateway share: the client of `fetch`, caches, stores. `Clone` is one count.
+/// The parts that all modules of a gateway share: the client for `fetch`, caches and stores. Cloning it costs one
+/// reference count.
 #[derive(Clone)]
 pub struct Engine(Arc<Services>);
 
-/// One module as it is stored.
+/// A stored module.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
     /// The module.
     pub module: &'a Module,
-    /// The revision that last wrote it.
+    /// The revision that last changed it.
     pub revision: u64,
 }
 
-/// The modules of one namespace, compiled. `Clone` is one count.
+/// The compiled modules of a namespace. Cloning it costs one reference count.
 #[derive(Clone, Default)]
 pub struct Modules(Arc<Compiled>);
 
@@ -47,14 +49,14 @@ struct Compiled {
     warnings: Vec<Fault>,
 }
 
-/// What is wrong with a module, or doubtful.
+/// An error or a warning about a module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Its name.
+    /// The name of the module.
     pub module: String,
-    /// Line and column in its source, from 1.
+    /// Line and column in the source, starting at 1.
     pub position: Option<(u32, u32)>,
-    /// What is wrong.
+    /// The message.
     pub detail: String,
 }
 
@@ -67,13 +69,13 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A source that was transpiled.
+/// A transpiled source.
 #[derive(Clone)]
 struct Prepared {
     module: Module,
     revision: u64,
     out: Transpiled,
-    /// May import `dgate/test`.
+    /// Whether it may import `dgate/test`.
     test: bool,
 }
 
@@ -84,12 +86,12 @@ impl Default for Engine {
 }
 
 impl Engine {
-    /// An engine with stores in memory.
+    /// Creates an engine with stores in memory.
     pub fn new() -> Self {
         Self::with_stores(None, None)
     }
 
-    /// An engine with these stores behind `dgate/state` and `dgate/secrets`.
+    /// Creates an engine with these stores for `dgate/state` and `dgate/secrets`.
     pub fn with_stores(
         state: Option<Arc<dyn StateStore>>,
         secrets: Option<Arc<dyn SecretStore>>,
@@ -97,7 +99,7 @@ impl Engine {
         Self(Services::new(state, secrets, None))
     }
 
-    /// The same in a world that is played.
+    /// Creates an engine whose network and time are simulated.
     #[cfg(feature = "cli")]
     pub(crate) fn within(
         outside: Arc<dyn super::outside::Outside>,
@@ -107,15 +109,26 @@ impl Engine {
         Self(Services::new(state, secrets, Some(outside)))
     }
 
-    /// Compiles all modules of a namespace; those that did not change stay as they are in `previous`.
+    /// Compiles all modules of a namespace, and reuses unchanged ones of `previous`.
     ///
-    /// Takes about a millisecond for each module that changed: call it off the workers.
+    /// This takes about a millisecond per changed module, so do not call it on a worker.
     ///
     /// # Errors
-    /// Everything that is wrong with them.
+    /// All errors in the modules.
     pub fn compile(
         &self,
         namespace: &str,
+        sources: &[Source<'_>],
+        previous: Option<&Modules>,
+    ) -> Result<Modules, Vec<Fault>> {
+        self.compile_since(namespace, OffsetDateTime::UNIX_EPOCH, sources, previous)
+    }
+
+    /// Like [`Self::compile`], for a namespace that was created at `since`.
+    pub(crate) fn compile_since(
+        &self,
+        namespace: &str,
+        since: OffsetDateTime,
         sources: &[Source<'_>],
         previous: Option<&Modules>,
     ) -> Result<Modules, Vec<Fault>> {
@@ -147,7 +160,7 @@ impl Engine {
                 modules.extend(kept);
                 continue;
             }
-            match self.group(namespace, &members, previous) {
+            match self.group(namespace, since, &members, previous) {
                 Ok(made) => modules.extend(made),
                 Err(found) => faults.extend(found),
             }
@@ -168,6 +181,7 @@ impl Engine {
     fn group(
         &self,
         namespace: &str,
+        since: OffsetDateTime,
         members: &[Arc<Prepared>],
         previous: Option<&Modules>,
     ) -> Result<Vec<(String, Arc<JsModule>)>, Vec<Fault>> {
@@ -181,18 +195,14 @@ impl Engine {
             memory: memory.unwrap_or(usize::MAX),
             test: None,
         });
-        let group = Group::new(code, self.0.clone())
+        let older = members.iter().find_map(|m| previous?.get(&m.module.name));
+        let group = Group::new(code, self.0.clone(), older.as_ref().map(|o| &*o.0.group))
             .map_err(|failure| vec![loading_failed(members, &maps, &failure)])?;
         let isolation = members
             .iter()
             .map(|m| m.module.isolation)
             .max_by_key(|i| strictness(*i))
             .unwrap_or_default();
-        let group = Arc::new(group);
-        let older = members.iter().find_map(|m| previous?.get(&m.module.name));
-        if let Some(older) = older {
-            group.warm(&older.0.group);
-        }
         let exports = group.exports();
         let made = members.iter().enumerate().map(|(place, one)| {
             let module = &one.module;
@@ -207,7 +217,7 @@ impl Engine {
                     fetches: module.limits.fetches(),
                 },
                 permissions: Permissions {
-                    // An entry that is none was refused when the resource was read; it allows nothing.
+                    // Invalid entries were rejected when the resource was read. One that is left allows nothing.
                     net: module.permissions.net.as_ref().map(|entries| {
                         let parsed = entries.iter().map(|entry| entry.parse());
                         parsed.filter_map(Result::ok).collect()
@@ -217,7 +227,7 @@ impl Engine {
                 },
                 on_error: module.on_error,
                 services: self.0.clone(),
-                cache: self.0.cache(namespace),
+                cache: self.0.cache(namespace, since),
                 maps: maps.clone(),
                 tally: tally(Subject::Module, namespace, &module.name, ""),
                 place,
@@ -236,12 +246,36 @@ impl Engine {
 }
 
 impl Modules {
-    /// One by name.
+    /// Finds a module by name.
     pub fn get(&self, name: &str) -> Option<Arc<JsModule>> {
         self.0.modules.get(name).cloned()
     }
 
-    /// What is doubtful about them, such as an export that looks like a misspelt hook.
+    /// Whether one of `users` imports this module, and none of its exports looks like a misspelt hook.
+    pub(crate) fn is_library_of(&self, name: &str, users: &[String]) -> bool {
+        let key = key(name);
+        let users = users.iter().filter_map(|user| self.0.prepared.get(user));
+        let mut imports = users.flat_map(|user| specifiers(&user.out));
+        imports.any(|import| sibling(import, |found| found == key).is_some())
+            && self.0.warnings.iter().all(|warning| warning.module != name)
+    }
+
+    /// What to do about a module that exports no hook.
+    pub(crate) fn hook_hint(&self, name: &str) -> String {
+        let mut near = Vec::new();
+        if let Some(one) = self.0.prepared.get(name) {
+            misspelt(one, &mut near);
+        }
+        match near.into_iter().next() {
+            Some(fault) => fault.detail,
+            None => format!(
+                "export one of `{}`",
+                HOOKS.map(|names| names[0]).join("`, `")
+            ),
+        }
+    }
+
+    /// Warnings, for example about an export that looks like a misspelt hook.
     pub fn warnings(&self) -> Vec<Fault> {
         self.0.warnings.clone()
     }
@@ -263,7 +297,7 @@ fn maps(members: &[Arc<Prepared>]) -> Arc<Maps> {
     Arc::new(maps)
 }
 
-/// Compiles a test, the first of these modules, with those that it imports; nothing of it has run yet.
+/// Compiles a test, which is the first of these modules, with its imports. Does not run it.
 #[cfg(feature = "cli")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<(Code, Arc<Maps>), Vec<Fault>> {
     let mut faults = Vec::new();
@@ -321,7 +355,7 @@ fn language(module: &Module) -> dgate_typescript::Language {
     }
 }
 
-/// Transpiles a source, unless that was done before.
+/// Transpiles a source unless `previous` contains it.
 fn prepare(source: &Source<'_>, previous: Option<&Modules>) -> Result<Arc<Prepared>, Vec<Fault>> {
     let module = source.module;
     let known = previous.and_then(|p| p.0.prepared.get(&module.name));
@@ -347,7 +381,7 @@ fn prepare(source: &Source<'_>, previous: Option<&Modules>) -> Result<Arc<Prepar
     }))
 }
 
-/// The `./…` specifiers of a module, for those who look for its files; none of one that does not parse.
+/// The `./…` specifiers of a module, to find its files. Empty if the module has syntax errors.
 pub(crate) fn siblings(module: &Module) -> Vec<String> {
     let Ok(out) = transpile(&module.name, &module.source, language(module)) else {
         return Vec::new();
@@ -358,7 +392,7 @@ pub(crate) fn siblings(module: &Module) -> Vec<String> {
         .collect()
 }
 
-/// The modules of a group as they were compiled before, when it is still the same.
+/// The modules of a group from `previous`, if the group is unchanged.
 fn taken_over(
     members: &[Arc<Prepared>],
     previous: Option<&Modules>,
@@ -373,12 +407,12 @@ fn taken_over(
         let module = previous.modules.get(&one.module.name)?;
         kept.push((one.module.name.clone(), module.clone()));
     }
-    // One that left the group left its code in it.
+    // If a module has left the group, its code is still in the old one.
     let group = &kept.first()?.1.0.group;
     (group.size() == members.len()).then_some(kept)
 }
 
-/// What a slot's modules export, by place.
+/// The exports of the modules in a slot, by index.
 pub(super) fn exports(slot: &Slot) -> Vec<HookSet> {
     slot.exports()
         .into_iter()

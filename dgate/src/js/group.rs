@@ -1,144 +1,281 @@
-//! A group: the modules of a namespace that import each other, compiled, and the slots they run in.
+//! A group: compiled modules that import each other, and the slots in which they run.
 //!
-//! Each worker has slots of its own, and so has each thread of `isolation: thread`. A slot is made when the first
-//! request needs it, and again after one was retired: beside the worker, since evaluating the modules may take up
-//! to a second. Threads that are no workers share the first place and take a slot that nobody is in.
+//! Each worker has a seat for its slot, and so has each thread of `isolation: thread`. Other threads share the first
+//! seat, and use a slot that no other thread is in. A thread without a slot takes an idle one from another seat, so the
+//! number of slots follows the load and not the number of cores. If none is idle, another thread creates one, because
+//! evaluating the modules may take up to a second. `sweeper` frees slots that stay idle.
+
+mod sweeper;
 
 use super::services::Services;
 use super::slot::{Code, Failure, Slot, Thrown};
 use super::threads::{THREADS, Threads};
+use super::turns::Turn;
+use dgate_core::Exchange;
+use dgate_core::exchange::WeakExchange;
 use dgate_core::hook::HookSet;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// See the top of this file.
+/// Idle time after which a slot is freed.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// The same for the last slot of a group. Its globals may hold cached data.
+const IDLE_LAST: Duration = Duration::from_secs(60);
+
+/// Up to this number of slots in the process, every group keeps one, whether it is used or not.
+const FEW: usize = 32;
+
+/// A group of modules, as described at the top of this file.
 pub(super) struct Group {
     code: Arc<Code>,
-    /// Of the workers, then of the threads.
+    /// The exports of each module, by index.
+    exports: Vec<HookSet>,
+    /// Whether a request may call several hooks of the group.
+    several_hooks: bool,
+    /// One per worker, followed by one per thread.
     seats: Box<[Mutex<Seat>]>,
     workers: usize,
-    /// The most slots of one seat: more than one only where several threads share it.
+    /// Maximum number of slots per seat. More than one only if several threads share the seat.
     most: usize,
     services: Arc<Services>,
 }
 
-/// The slots of one thread.
+/// The slots of a thread.
 #[derive(Default)]
 struct Seat {
-    slots: Vec<Arc<Slot>>,
-    /// Who waits for the one that is being made.
+    /// Each with the time since its last use.
+    slots: Vec<(Arc<Slot>, Duration)>,
+    /// Requests that may call another hook. They keep the slots here, so that their hooks see the same globals.
+    requests: Vec<WeakExchange>,
+    /// Requests that wait for the slot that is being created.
     waiting: Vec<oneshot::Sender<Made>>,
+}
+
+impl Seat {
+    fn add(&mut self, slot: Arc<Slot>) {
+        self.slots.push((slot, Duration::ZERO));
+    }
+
+    /// The slot for a request, unless the seat needs another one.
+    fn choose(&mut self, most: usize) -> Option<Arc<Slot>> {
+        let slots = &mut self.slots;
+        if slots.iter().any(|(s, _)| s.is_retired()) {
+            slots.retain(|(s, _)| !s.is_retired());
+        }
+        let free = slots
+            .iter()
+            .position(|(s, _)| s.turns.is_taken() || !s.is_entered());
+        let any = || (slots.len() >= most).then(|| fastrand::usize(..slots.len()));
+        let at = free.or_else(any)?;
+        let (slot, idle) = &mut slots[at];
+        *idle = Duration::ZERO;
+        Some(slot.clone())
+    }
+
+    fn keep_for(&mut self, request: &Exchange) {
+        if self.requests.len() == self.requests.capacity() {
+            self.forget_ended();
+            self.requests.reserve(self.requests.len());
+        }
+        self.requests.push(request.downgrade());
+    }
+
+    fn forget_ended(&mut self) {
+        self.requests.retain(|request| request.upgrade().is_some());
+    }
+
+    /// Removes a slot that nothing uses, and that has been idle for this time.
+    fn take_idle(&mut self, least: Duration) -> Option<Arc<Slot>> {
+        let unused =
+            |(slot, idle): &(Arc<Slot>, Duration)| *idle >= least && Arc::strong_count(slot) == 1;
+        let at = self.slots.iter().position(unused)?;
+        self.forget_ended();
+        self.requests.is_empty().then(|| self.slots.remove(at).0)
+    }
 }
 
 type Made = Result<Arc<Slot>, Failure>;
 
-/// Where a request runs.
+/// The slot for a request.
 pub(super) enum Place {
     Here(Arc<Slot>),
-    /// It is being made.
-    Soon(oneshot::Receiver<Made>),
+    /// The seat with this index has no slot that can be entered at once.
+    Soon(Arc<Group>, usize),
 }
 
 impl Place {
-    /// Waits until it is there.
-    pub(super) async fn slot(self) -> Made {
-        match self {
-            Self::Here(slot) => Ok(slot),
-            Self::Soon(made) => made
-                .await
-                .unwrap_or_else(|_| Err(Failure::Broken("no engine could be made".to_owned()))),
+    /// Waits for the slot, and for a turn if it needs one.
+    pub(super) async fn ready(self) -> Result<(Arc<Slot>, Option<Turn>), Failure> {
+        let (group, at) = match self {
+            Self::Here(slot) => return Ok((slot, None)),
+            Self::Soon(group, at) => (group, at),
+        };
+        loop {
+            let lost = |_| Failure::Broken("cannot create an engine".to_owned());
+            let slot = match group.find(at) {
+                Some(slot) => slot,
+                None => group.order(at).await.map_err(lost)??,
+            };
+            let turn = match slot.turns.is_needed() {
+                true => Some(slot.turns.take().await),
+                false => None,
+            };
+            // An earlier request may have exceeded a limit in the meantime.
+            if !slot.is_retired() {
+                return Ok((slot, turn));
+            }
         }
+    }
+
+    /// Waits for the slot.
+    #[cfg(test)]
+    pub(super) async fn slot(self) -> Made {
+        Ok(self.ready().await?.0)
     }
 }
 
 impl Group {
-    /// Makes the first slot, which shows that the modules can be evaluated.
-    pub(super) fn new(code: Arc<Code>, services: Arc<Services>) -> Result<Self, Failure> {
+    /// Checks that the modules can be evaluated. The group starts with slots where the `older` version has some, so
+    /// that the first requests after a configuration change find them.
+    pub(super) fn new(
+        code: Arc<Code>,
+        services: Arc<Services>,
+        older: Option<&Self>,
+    ) -> Result<Arc<Self>, Failure> {
         let first = Arc::new(Slot::new(&code)?);
         let workers = dgate_core::upstream::workers();
-        let seats: Box<[Mutex<Seat>]> = (0..workers + THREADS).map(|_| Mutex::default()).collect();
-        seats[0].lock().slots.push(first);
-        Ok(Self {
+        let hooks = first.exports().into_iter().flatten();
+        let group = Arc::new(Self {
             code,
-            seats,
+            exports: super::compile::exports(&first),
+            several_hooks: hooks.filter(|exported| *exported).count() > 1,
+            seats: (0..workers + THREADS).map(|_| Mutex::default()).collect(),
             workers,
             most: std::thread::available_parallelism().map_or(1, usize::from),
             services,
-        })
+        });
+        let mut first = Some(first);
+        for (seat, other) in group
+            .seats
+            .iter()
+            .zip(older.iter().flat_map(|o| o.seats.iter()))
+        {
+            let used = !other.lock().slots.is_empty();
+            if used && let Some(slot) = first.take().or_else(|| group.fresh().ok()) {
+                seat.lock().add(slot);
+            }
+        }
+        if let Some(first) = first.filter(|_| Slot::count() <= FEW) {
+            group.seats[0].lock().add(first);
+        }
+        sweeper::add(&group);
+        Ok(group)
     }
 
-    /// How many modules there are.
+    /// The number of modules.
     pub(super) fn size(&self) -> usize {
         self.code.places.len()
     }
 
-    /// What each module exports, by its place.
-    pub(super) fn exports(&self) -> Vec<HookSet> {
-        let first = self.seats[0].lock().slots.first().cloned();
-        first.map_or_else(Vec::new, |slot| super::compile::exports(&slot))
+    /// The number of slots.
+    pub(super) fn slots(&self) -> usize {
+        self.seats.iter().map(|seat| seat.lock().slots.len()).sum()
     }
 
-    /// A slot for a request of this worker.
+    /// The exports of each module, by index.
+    pub(super) fn exports(&self) -> &[HookSet] {
+        &self.exports
+    }
+
+    /// The slot of the first worker.
+    #[cfg(test)]
     pub(super) fn place(self: &Arc<Self>) -> Place {
-        self.place_at(dgate_core::upstream::worker().min(self.workers - 1))
+        Place::Soon(self.clone(), 0)
     }
 
-    /// The slot of a thread of `isolation: thread`: nobody else enters it, so that none waits for another there.
-    pub(super) fn place_of_thread(self: &Arc<Self>, thread: usize) -> Place {
-        self.place_at(self.workers + thread)
-    }
-
-    fn place_at(self: &Arc<Self>, at: usize) -> Place {
+    /// The slot for a request of this worker.
+    pub(super) fn place_for(self: &Arc<Self>, request: &Exchange) -> Place {
+        let at = dgate_core::upstream::worker().min(self.workers - 1);
         let mut seat = self.seats[at].lock();
-        let slots = &mut seat.slots;
-        if slots.iter().any(|s| s.is_retired()) {
-            slots.retain(|s| !s.is_retired());
+        if self.several_hooks {
+            seat.keep_for(request);
         }
-        match slots.iter().find(|s| !s.is_entered()) {
-            Some(free) => return Place::Here(free.clone()),
-            None if slots.len() >= self.most => {
-                return Place::Here(slots[fastrand::usize(..slots.len())].clone());
-            }
-            None => {}
+        match seat.choose(self.most) {
+            Some(slot) if !slot.turns.is_needed() => Place::Here(slot),
+            _ => Place::Soon(self.clone(), at),
         }
+    }
+
+    /// The slot of a thread of `isolation: thread`. No other thread enters it, so requests never wait for each other
+    /// there.
+    pub(super) fn place_of_thread(self: &Arc<Self>, thread: usize) -> Place {
+        Place::Soon(self.clone(), self.workers + thread)
+    }
+
+    /// A slot of this seat, or an idle one of another seat, which then moves here.
+    fn find(&self, at: usize) -> Option<Arc<Slot>> {
+        let mut seat = self.seats[at].lock();
+        let own = seat.choose(self.most);
+        if own.is_some() || !seat.waiting.is_empty() {
+            return own;
+        }
+        let mut others = self.seats.iter().filter_map(Mutex::try_lock);
+        let slot = others.find_map(|mut other| other.take_idle(Duration::ZERO))?;
+        seat.add(slot.clone());
+        Some(slot)
+    }
+
+    /// Has a slot created for a seat.
+    fn order(self: &Arc<Self>, at: usize) -> oneshot::Receiver<Made> {
+        let mut seat = self.seats[at].lock();
         let (send, made) = oneshot::channel();
+        if let Some(slot) = seat.choose(self.most) {
+            // An earlier order has just been completed.
+            let _ = send.send(Ok(slot));
+            return made;
+        }
         seat.waiting.push(send);
         if seat.waiting.len() == 1 {
             let group = self.clone();
             let thread = std::thread::Builder::new().name("dgate-module-new".to_owned());
             if let Err(error) = thread.spawn(move || group.fill(at)) {
-                tracing::error!(%error, "no thread to make an engine on");
+                tracing::error!(%error, "cannot start a thread to create an engine");
                 seat.waiting.clear();
             }
         }
-        Place::Soon(made)
+        made
     }
 
-    /// Makes a slot, for all who wait for one.
+    /// Creates a slot for all waiting requests.
     fn fill(&self, at: usize) {
         let made = catch_unwind(AssertUnwindSafe(|| self.fresh()));
-        let made = made.unwrap_or_else(|_| Err(Failure::Broken("making it panicked".to_owned())));
+        let made = made
+            .unwrap_or_else(|_| Err(Failure::Broken("creating the engine panicked".to_owned())));
         let mut seat = self.seats[at].lock();
-        seat.slots.extend(made.iter().cloned());
+        if let Ok(slot) = &made {
+            seat.add(slot.clone());
+        }
         let waiting = std::mem::take(&mut seat.waiting);
         drop(seat);
         for one in waiting {
-            // Its request may have ended.
+            // The request may have ended.
             let _ = one.send(made.clone());
         }
     }
 
-    /// A slot of its own, for `isolation: request`.
+    /// A separate slot, for `isolation: request`.
     pub(super) fn fresh(&self) -> Made {
         let made = Slot::new(&self.code).map(Arc::new);
         made.map_err(|failure| match failure {
-            // It is no limit of the invocation that waits for this.
+            // This is not a limit of the waiting invocation.
             Failure::Limit(limit) => Failure::Thrown(Box::new(Thrown {
                 name: "Error".to_owned(),
                 message: format!(
-                    "evaluating the modules took more than it may: {}",
+                    "evaluating the modules exceeded the limit: {}",
                     limit.as_str()
                 ),
                 ..Thrown::default()
@@ -147,19 +284,29 @@ impl Group {
         })
     }
 
-    /// Makes slots where another group had some, so that the first requests after a swap find them.
-    pub(super) fn warm(&self, like: &Self) {
-        for (seat, other) in self.seats.iter().zip(&like.seats) {
-            if !other.lock().slots.is_empty()
-                && seat.lock().slots.is_empty()
-                && let Ok(slot) = self.fresh()
-            {
-                seat.lock().slots.push(slot);
+    /// Frees idle slots. `passed` is the time since the last call.
+    pub(super) fn sweep(&self, passed: Duration) {
+        let mut left = self.slots();
+        for seat in &self.seats {
+            let least = match left {
+                0 => return,
+                1 if Slot::count() <= FEW => Duration::MAX,
+                1 => IDLE_LAST,
+                _ => IDLE,
+            };
+            let mut seat = seat.lock();
+            let retired: Vec<_> = seat.slots.extract_if(.., |(s, _)| s.is_retired()).collect();
+            for (_, idle) in &mut seat.slots {
+                *idle += passed;
             }
+            let idle = seat.take_idle(least);
+            // The worker must not wait while engines are dropped.
+            drop(seat);
+            left = left.saturating_sub(retired.len() + usize::from(idle.is_some()));
         }
     }
 
-    /// Threads for modules that are not trusted with the workers.
+    /// The threads for modules with `isolation: thread`.
     pub(super) fn threads(&self) -> &Threads {
         &self.services.threads
     }

@@ -1,13 +1,15 @@
-//! A module as `Hooks`: the same [`dgate_core::ModuleLayer`] carries it as a native plugin.
+//! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native plugins.
 
-use super::bridge::body::{BodyCell, Spare};
 use super::bridge::context::Context;
 use super::bridge::instance;
+use super::bridge::message::{Asked, reframe};
 use super::bridge::request::{Incoming, Replaced, Request as JsRequest};
 use super::bridge::response::{Response as JsResponse, class_of, of_value};
+use super::bridge::tape::{Side, Spare};
+use super::bridge::validators::restore_if_match;
 use super::call::{Call, Held};
 use super::group::Place;
-use super::invocation::{Invocation, Start};
+use super::invocation::{Convert, Invocation, Start};
 use super::module::{Hook, JsModule};
 use super::slot::{Failure, Slot};
 use super::vm::Vm;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
 
-/// The head of a request as the last module left it, for hooks that run after it was sent.
+/// The request head after the last request modifier of a module, for hooks that run after the request was sent.
 #[derive(Clone)]
 struct Head {
     method: Method,
@@ -30,24 +32,24 @@ struct Head {
     https: bool,
 }
 
-/// Slots of `isolation: request`, by group, for all hooks of one request.
+/// The slots of `isolation: request` for all hooks of a request, by group.
 #[derive(Clone, Default)]
 struct Own(Vec<(usize, Arc<Slot>)>);
 
-/// What `requestModifier` did.
+/// The result of `requestModifier`.
 enum Modified {
     Same(HeaderMap, Body),
     Replaced(Box<Replaced>),
     Reply(Box<Response>),
 }
 
-/// What `responseModifier` did.
+/// The result of `responseModifier`.
 enum Changed {
     Same(StatusCode, HeaderMap, Body),
     Replaced(Box<Response>),
 }
 
-/// What an error handler is told.
+/// The error for an error handler.
 struct Told {
     code: &'static str,
     message: String,
@@ -84,7 +86,11 @@ impl Head {
         }
     }
 
-    /// The request as a later hook sees it: its body is gone.
+    fn asked(&self) -> Asked {
+        Asked::of(&self.method, &self.headers)
+    }
+
+    /// The request for later hooks. Its body was already sent.
     fn seen(self) -> Incoming {
         Incoming {
             method: self.method,
@@ -105,21 +111,21 @@ impl JsModule {
         self.0.exports.contains(Hook::set(hook as usize))
     }
 
-    /// Needs the head of the request after it has gone on.
+    /// Whether the module needs the request head after the request was sent.
     fn looks_back(&self) -> bool {
         self.has(Hook::ResponseModifier) || self.has(Hook::ErrorHandler)
     }
 
-    /// An error of a hook lets the request through.
+    /// Whether requests pass if a hook fails.
     fn lenient(&self) -> bool {
         self.0.meta.on_error == OnError::Continue
     }
 
-    /// Where the hooks of this request run.
+    /// The slot for the hooks of this request.
     fn place(&self, ctx: &Exchange) -> Result<Place, Failure> {
         let group = &self.0.group;
         if self.0.isolation != Isolation::Request {
-            return Ok(group.place());
+            return Ok(group.place_for(ctx));
         }
         let key = Arc::as_ptr(group) as usize;
         let own = ctx.vars().get::<Own>().cloned().unwrap_or_default();
@@ -133,8 +139,8 @@ impl JsModule {
         Ok(Place::Here(slot))
     }
 
-    /// Runs one hook: `begin` makes its context, `convert` reads what it returned. What a hook that waits needs is
-    /// in a box of its own: the future of a hook that does not wait stays small.
+    /// Runs a hook. `begin` creates its context, and `convert` reads its result. The state of a waiting hook is boxed,
+    /// so that the future of a hook that does not wait stays small.
     fn invoke<T: Send + 'static>(
         &self,
         ctx: &Exchange,
@@ -182,7 +188,8 @@ impl JsModule {
         };
         if self.0.isolation == Isolation::Thread {
             let group = self.0.group.clone();
-            let wall = begun + self.0.meta.limits.wall;
+            let timed = call.clone();
+            let wall = move || begun + timed.wall();
             return Step::Waits(Box::pin(async move {
                 let theirs = group.clone();
                 let work = move |thread| {
@@ -215,21 +222,25 @@ impl JsModule {
     }
 }
 
-/// A hook whose slot is elsewhere or not there yet, from begin to end.
-async fn whole<T>(
+/// Runs a hook completely if its slot belongs to another thread or is not ready yet.
+async fn whole<T: Send + 'static>(
     place: Place,
     call: Arc<Call>,
     begun: Instant,
-    begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
-    convert: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
+    begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>> + Send + 'static,
+    convert: impl Convert<T>,
 ) -> Result<T, Failure> {
-    let mut invocation = Invocation::new(place.slot().await?, call, begun);
-    let result = invocation.run(begin, convert).await;
+    let (slot, turn) = place.ready().await?;
+    let mut invocation = Invocation::new(slot, call, begun);
+    let result = match turn {
+        Some(turn) => invocation.run_in_turn(turn, begin, convert).await,
+        None => invocation.run(begin, convert).await,
+    };
     invocation.finish();
     result
 }
 
-// A closure has the lifetimes of the engine only where a function asks for them.
+// Closures get the lifetimes of the engine only if a function requires them.
 fn beginning<F>(begin: F) -> F
 where
     F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
@@ -244,7 +255,7 @@ where
     convert
 }
 
-/// A hook that was called.
+/// The state of a called hook.
 enum Step<T> {
     Ended(Result<T, Error>),
     Waits(BoxFuture<Result<T, Error>>),
@@ -259,7 +270,7 @@ impl<T> Step<T> {
     }
 }
 
-/// What a hook finds in its context.
+/// The arguments of a hook.
 struct Given<'js> {
     request: Option<Incoming>,
     response: Option<Class<'js, JsResponse<'js>>>,
@@ -274,12 +285,12 @@ impl Given<'_> {
     }
 }
 
-/// A hook that has run.
+/// A finished hook.
 struct Ran<'a, 'js> {
     ctx: &'a Ctx<'js>,
     vm: &'a Vm<'js>,
     context: &'a Class<'js, Context<'js>>,
-    /// JavaScript may still look at what it was given.
+    /// Whether JavaScript may still access its arguments.
     keep: bool,
 }
 
@@ -288,15 +299,16 @@ impl<'js> Ran<'_, 'js> {
         Exception::throw_type(self.ctx, message)
     }
 
-    /// The answer in a value that must be a `Response`.
-    fn reply(&self, value: Value<'js>) -> rquickjs::Result<Box<Response>> {
-        of_value(self.ctx, self.vm, value, self.keep).map(Box::new)
+    /// The response in a value that must be a `Response`.
+    fn reply(&self, value: Value<'js>, asked: &Asked) -> rquickjs::Result<Box<Response>> {
+        of_value(self.ctx, self.vm, value, asked, self.keep).map(Box::new)
     }
 
-    /// Nothing: the request in the context; a `Request`: that one; a `Response`: an answer.
-    fn request(&self, value: Value<'js>) -> rquickjs::Result<Modified> {
+    /// Nothing returned: the request in the context. A `Request`: this request. A `Response`: the response for the
+    /// client.
+    fn request(&self, value: Value<'js>, asked: &Asked) -> rquickjs::Result<Modified> {
         if class_of(&value).is_some() {
-            return self.reply(value).map(Modified::Reply);
+            return self.reply(value, asked).map(Modified::Reply);
         }
         let mut context = self.context.borrow_mut();
         let returned = value.as_object().and_then(Class::<JsRequest>::from_object);
@@ -331,8 +343,8 @@ impl<'js> Ran<'_, 'js> {
             .map(Modified::Replaced)
     }
 
-    /// Nothing: the response in the context; a `Response`: that one.
-    fn response(&self, value: Value<'js>) -> rquickjs::Result<Changed> {
+    /// Nothing returned: the response in the context. A `Response`: this response.
+    fn response(&self, value: Value<'js>, asked: &Asked) -> rquickjs::Result<Changed> {
         let chosen = match class_of(&value) {
             Some(response) => response,
             None if value.is_undefined() || value.is_null() => self
@@ -342,15 +354,18 @@ impl<'js> Ran<'_, 'js> {
                 .ok_or(rquickjs::Error::Unknown)?,
             None => return Err(self.wrong("responseModifier must return a Response or nothing")),
         };
+        let given = self.context.borrow().given_response();
+        let misled = given.is_some_and(|given| given.borrow().misleads(asked));
         let mut chosen = chosen.borrow_mut();
         if chosen.is_given() {
-            let (status, headers, body) = chosen.give_back(self.ctx, self.vm, self.keep)?;
+            let (status, headers, body) = chosen.give_back(self.ctx, self.vm, asked, self.keep)?;
             return Ok(Changed::Same(status, headers, body));
         }
-        chosen
-            .send(self.ctx, self.vm, self.keep)
-            .map(Box::new)
-            .map(Changed::Replaced)
+        let mut response = chosen.send(self.ctx, self.vm, asked, self.keep)?;
+        if misled {
+            *response.body_mut() = Body::empty();
+        }
+        Ok(Changed::Replaced(Box::new(response)))
     }
 
     /// A URL, or nothing.
@@ -370,8 +385,13 @@ impl<'js> Ran<'_, 'js> {
         };
         let text = text.trim_end_matches('/');
         let target: Target = text.parse().map_err(|e: dgate_core::target::TargetError| {
-            Exception::throw_type(self.ctx, &format!("fetchUpstream: {e}"))
+            // The message omits the URL, which may contain secrets.
+            self.wrong(&format!(
+                "fetchUpstream: not an upstream URL: {}",
+                e.reason()
+            ))
         })?;
+        let origin = target.origin();
         let context = self.context.borrow();
         let call = context.call();
         let own = call.exchange().route().is_some_and(|route| {
@@ -384,14 +404,14 @@ impl<'js> Ran<'_, 'js> {
         match call.module.permissions.target(target) {
             Some(target) => Ok(Some(target)),
             None => Err(self.wrong(&format!(
-                "fetchUpstream: {text} is not in permissions.net of module `{}`",
+                "fetchUpstream: {origin} is not in permissions.net of module `{}`",
                 call.module.name
             ))),
         }
     }
 }
 
-/// The function of a hook.
+/// The exported function of a hook.
 fn function<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -400,13 +420,13 @@ fn function<'js>(
 ) -> rquickjs::Result<Function<'js>> {
     let hooks = vm.hooks.borrow();
     let function = hooks.get(place).and_then(|h| h[hook as usize].clone());
-    function.ok_or_else(|| Exception::throw_type(ctx, "the hook is gone"))
+    function.ok_or_else(|| Exception::throw_type(ctx, "the hook does not exist"))
 }
 
 #[async_trait::async_trait]
 impl Hooks for JsModule {
     fn points(&self) -> HookSet {
-        // Hooks that look back need the head, which is kept where requests pass.
+        // These hooks need the request head, which is stored when the request passes.
         match self.looks_back() {
             true => self.0.exports | HookSet::REQUEST_MODIFIER,
             false => self.0.exports,
@@ -422,16 +442,17 @@ impl Hooks for JsModule {
         if self.has(Hook::RequestModifier) {
             let spare_headers = self.lenient().then(|| parts.headers.clone());
             if self.has(Hook::ErrorHandler) {
-                // Its own error handler is asked when this hook fails, and sees the request as it came.
+                // If this hook fails, the module's own error handler runs and sees the original request.
                 ctx.vars().insert(Head::of(&parts, ctx));
             }
-            let (cell, spare) = Spare::of(body);
+            let asked = Asked::of(&parts.method, &parts.headers);
+            let (cell, spare) = Spare::of(body, Side::Request);
             let incoming = Incoming {
                 method: parts.method.clone(),
                 uri: parts.uri.clone(),
                 headers: Arc::new(std::mem::take(&mut parts.headers)),
                 https: https(ctx, &parts.uri),
-                body: Some(cell),
+                body: cell,
             };
             let modified = self
                 .invoke(
@@ -439,7 +460,7 @@ impl Hooks for JsModule {
                     Hook::RequestModifier,
                     None,
                     move |_| Ok(Given::request(Some(incoming))),
-                    |ran, value| ran.request(value),
+                    move |ran, value| ran.request(value, &asked),
                 )
                 .end()
                 .await;
@@ -456,6 +477,9 @@ impl Hooks for JsModule {
                 },
             }
         }
+        if self.has(Hook::ResponseModifier) {
+            restore_if_match(&mut parts.headers);
+        }
         if self.looks_back() {
             ctx.vars().insert(Head::of(&parts, ctx));
         }
@@ -470,24 +494,34 @@ impl Hooks for JsModule {
                 Hook::FetchUpstream,
                 None,
                 move |_| Ok(Given::request(Some(seen))),
-                |ran, value| ran.target(value),
+                |ran, value| Ok((ran.target(value)?, ran.context.borrow().request_headers())),
             )
             .end()
             .await;
         match chosen {
             Err(_) if self.lenient() => Ok(None),
-            chosen => Ok(chosen?),
+            Err(error) => Err(error.into()),
+            Ok((target, headers)) => {
+                if let Some(mut headers) = headers.filter(|headers| *headers != head.headers) {
+                    reframe(&mut headers, &head.headers);
+                    ctx.set_attempt_headers(headers);
+                }
+                Ok(target)
+            }
         }
     }
 
     async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
         let (parts, body) = req.into_parts();
+        // The spare keeps the data that the hook reads, until the hook has ended.
+        let (body, _kept) = Spare::of(body, Side::Handled);
+        let asked = Asked::of(&parts.method, &parts.headers);
         let incoming = Incoming {
             https: https(ctx, &parts.uri),
             method: parts.method,
             uri: parts.uri,
             headers: Arc::new(parts.headers),
-            body: Some(Spare::of(body).0),
+            body,
         };
         let answer = self
             .invoke(
@@ -495,7 +529,7 @@ impl Hooks for JsModule {
                 Hook::RequestHandler,
                 None,
                 move |_| Ok(Given::request(Some(incoming))),
-                |ran, value| ran.reply(value),
+                move |ran, value| ran.reply(value, &asked),
             )
             .end()
             .await;
@@ -506,7 +540,9 @@ impl Hooks for JsModule {
         let (mut parts, body) = res.into_parts();
         let head = ctx.vars().get::<Head>().cloned();
         let spare_headers = self.lenient().then(|| parts.headers.clone());
-        let (cell, spare) = Spare::of(body);
+        let asked = head.as_ref().map(Head::asked).unwrap_or_default();
+        let asked = asked.answered(ctx, parts.status, &parts.headers);
+        let (cell, spare) = Spare::of(body, Side::Response);
         let (status, headers) = (parts.status, std::mem::take(&mut parts.headers));
         let changed = self
             .invoke(
@@ -514,13 +550,13 @@ impl Hooks for JsModule {
                 Hook::ResponseModifier,
                 None,
                 move |vm| {
-                    let response = JsResponse::given(status, headers, BodyCell::spared(cell));
+                    let response = JsResponse::given(status, headers, cell);
                     Ok(Given {
                         response: Some(instance(vm, |known| &known.response, response)?),
                         ..Given::request(head.map(Head::seen))
                     })
                 },
-                |ran, value| ran.response(value),
+                move |ran, value| ran.response(value, &asked),
             )
             .end()
             .await;
@@ -545,6 +581,7 @@ impl Hooks for JsModule {
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let head = ctx.vars().get::<Head>().cloned();
+        let asked = head.as_ref().map(Head::asked).unwrap_or_default();
         let told = Told {
             code: err.code(),
             message: err.detail().to_owned(),
@@ -559,8 +596,8 @@ impl Hooks for JsModule {
                 Hook::ErrorHandler,
                 Some(told),
                 move |_| Ok(Given::request(head.map(Head::seen))),
-                |ran, value| match class_of(&value) {
-                    Some(_) => ran.reply(value).map(Some),
+                move |ran, value| match class_of(&value) {
+                    Some(_) => ran.reply(value, &asked).map(Some),
                     None if value.is_undefined() || value.is_null() => Ok(None),
                     None => Err(ran.wrong("errorHandler must return a Response or nothing")),
                 },

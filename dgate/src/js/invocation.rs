@@ -1,18 +1,21 @@
-//! One run of a hook: enters a slot, polls the operations it started, enters again when they are done, within
-//! the limits. It runs in the request's own future: no thread and no task is switched to.
+//! One run of a hook: enters a slot, polls the operations that the code has started, and enters the slot again with
+//! their results, within the limits. It runs in the request's own future, so no thread or task switch is needed.
 //!
-//! An invocation owns the operations and the streams that its code begins. When the hook has answered, or the client
-//! is gone, they go on in a task of their own as long as somebody wants them: `waitUntil`, whoever receives a stream,
-//! or another hook in the slot, which may wait for a promise that a global keeps. A limit ends them at once. What ends
-//! before its time is never taken for whole: streams are broken off, and promises are rejected, by another invocation
-//! where there is one, so that what this causes runs for somebody who may begin something new.
+//! An invocation owns the operations and streams that its code starts. After the hook has returned a result, or the
+//! client has disconnected, they continue in a separate task for as long as they are needed: by `waitUntil`, by the
+//! receiver of a stream, or by another hook in the slot that may wait for a promise in a global. An exceeded limit ends
+//! them at once. Unfinished work never looks complete: streams end with an error, and promises are rejected. If there
+//! is another invocation, it rejects them, so that the code that runs then may start new operations.
+
+mod operations;
+mod queued;
 
 use super::call::{Call, Limit};
 use super::operation::{Outcome, Started};
 use super::slot::{Failure, Slot, value_of};
 use super::vm::Vm;
 use dgate_core::Exchange;
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use operations::{Operations, in_turn};
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};
 use std::collections::VecDeque;
@@ -20,95 +23,68 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
-/// The most operations whose ends are brought in by one entry.
+/// Maximum number of results per entry.
 const BATCH: usize = 64;
 
-/// What an invocation waits for. Most wait for one thing at a time, which has a place of its own: a set wakes its
-/// task for nothing each time that it has polled all it has, and the whole request runs once more.
-#[derive(Default)]
-struct Operations {
-    one: Option<Started>,
-    others: Option<FuturesUnordered<Started>>,
+/// CPU time after which a stream that never waits lets the other tasks of its thread run.
+const SLICE: Duration = Duration::from_millis(1);
+
+/// Turns the result of a hook into a Rust value, inside the engine.
+pub(super) trait Convert<T>:
+    for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T> + Send + 'static
+{
 }
 
-impl Operations {
-    fn push(&mut self, started: Started) {
-        match &self.one {
-            None => self.one = Some(started),
-            Some(_) => self.others.get_or_insert_default().push(started),
-        }
-    }
-
-    fn len(&self) -> usize {
-        let others = self.others.as_ref().map_or(0, FuturesUnordered::len);
-        usize::from(self.one.is_some()) + others
-    }
-
-    fn ids(&self) -> impl Iterator<Item = u64> {
-        let others = self.others.iter().flatten();
-        self.one.iter().chain(others).map(|started| started.id)
-    }
-
-    /// The next that ends.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
-        if let Some(one) = &mut self.one
-            && let Poll::Ready(end) = Pin::new(one).poll(cx)
-        {
-            self.one = None;
-            return Poll::Ready(end);
-        }
-        match &mut self.others {
-            Some(others) => match others.poll_next_unpin(cx) {
-                Poll::Ready(Some(end)) => Poll::Ready(end),
-                _ => Poll::Pending,
-            },
-            None => Poll::Pending,
-        }
-    }
+impl<T, F> Convert<T> for F where
+    F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T> + Send + 'static
+{
 }
 
-/// See the top of this file. Dropped before [`Self::finish`], it is that of a client that is gone.
+/// An invocation, as described at the top of this file. If it is dropped before [`Self::finish`], the client has
+/// disconnected.
 pub(super) struct Invocation {
     slot: Arc<Slot>,
     call: Arc<Call>,
-    /// Where the call does not keep it.
+    /// Set if the call does not hold the exchange.
     _exchange: Option<Exchange>,
     stage: Stage,
-    /// It is among [`Present::asked`], as long as somebody waits for something of its own.
+    /// Whether it counts in [`Present::asked`]. It does as long as a caller waits for one of its own results.
     counts: bool,
     operations: Operations,
     started: Vec<Started>,
-    /// Ends of operations that the engine does not know yet.
+    /// Finished operations that the engine has not processed yet.
     ended: VecDeque<(u64, Outcome)>,
     begun: Instant,
     wall: Option<Pin<Box<Sleep>>>,
 }
 
-/// How far an invocation has come.
+/// The progress of an invocation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Somebody waits for the hook's answer.
+    /// The hook has not returned a result yet.
     Asked,
-    /// The hook has answered.
+    /// The hook has returned a result.
     Answered,
-    /// What it left goes on.
+    /// The remaining operations continue.
     After,
+    /// Another value has taken everything over.
+    Moved,
 }
 
-/// The invocations of a slot.
+/// The invocations in a slot.
 #[derive(Default)]
 pub(super) struct Present {
-    /// Those that somebody waits for: hooks that have not answered, streams that are being sent, `waitUntil`. Each may
-    /// wait for what another one has begun.
+    /// Number of invocations that a caller waits for: unfinished hooks, streams that are being sent, and `waitUntil`.
+    /// Each of them may wait for operations of another one.
     asked: AtomicU32,
-    /// Those that go on after that.
+    /// Number of invocations that continue after that.
     after: AtomicU32,
-    /// Tells the latter that nobody waits for the others any more.
+    /// Notifies the latter when the former have ended.
     alone: Notify,
 }
 
@@ -119,7 +95,7 @@ impl Present {
         self.asked.load(Relaxed) == 0 && self.left() == 0
     }
 
-    /// How many go on after their hook has answered.
+    /// Number of invocations that continue after their hook has returned.
     #[cfg(test)]
     pub(super) fn left(&self) -> u32 {
         self.after.load(Relaxed)
@@ -132,10 +108,10 @@ impl Present {
     }
 }
 
-/// How the first entry ended.
+/// The result of the first entry.
 pub(super) enum Start<T, C> {
     Ended(Result<T, Failure>),
-    /// With what the value is converted by once it is there.
+    /// The hook waits. Contains the function that converts its result.
     Waits(C),
 }
 
@@ -159,12 +135,14 @@ impl Invocation {
         }
     }
 
-    /// Calls something in the engine and waits for what it promises; `convert` makes a value of Rust of it,
-    /// in the engine.
-    pub(super) async fn run<T>(
+    /// Calls a function in the engine and waits for its promise. `convert` turns the result into a Rust value, inside
+    /// the engine.
+    pub(super) async fn run<T: Send + 'static>(
         &mut self,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
-        convert: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
+        convert: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>
+        + Send
+        + 'static,
     ) -> Result<T, Failure> {
         match self.start(begin, convert) {
             Start::Ended(result) => result,
@@ -172,7 +150,7 @@ impl Invocation {
         }
     }
 
-    /// The first entry, which is the only one of most hooks.
+    /// The first entry. Most hooks need only this one.
     pub(super) fn start<T, C>(
         &mut self,
         begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
@@ -208,16 +186,15 @@ impl Invocation {
         }
     }
 
-    /// What follows when that was not all.
-    pub(super) async fn wait<T>(
+    /// Continues after the first entry.
+    pub(super) async fn wait<T: Send + 'static>(
         &mut self,
-        convert: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
+        convert: impl Convert<T>,
     ) -> Result<T, Failure> {
-        let call = self.call.clone();
         let mut convert = Some(convert);
-        poll_fn(|cx| {
-            self.poll_entries(cx, |ctx, vm| {
-                let Some(settled) = vm.ended(&call) else {
+        let mut entry = move |this: &mut Self| {
+            this.enter(|ctx, vm, call| {
+                let Some(settled) = vm.ended(call) else {
                     return Ok(None);
                 };
                 let value = value_of(ctx, settled)?;
@@ -226,59 +203,84 @@ impl Invocation {
                     None => Ok(None),
                 }
             })
-        })
-        .await
+        };
+        loop {
+            if let Some(value) = poll_fn(|cx| self.poll_entries(cx, &mut entry)).await? {
+                return Ok(value);
+            }
+            // Boxed, because few invocations need it.
+            let queued = Box::pin(self.queue(move |this| (entry(this), entry)));
+            let (result, back) = queued.await?;
+            if let Some(value) = result? {
+                return Ok(value);
+            }
+            entry = back;
+        }
     }
 
-    /// Brings in the ends of operations until `done` says so, or the time is over.
+    /// Calls `entry` whenever there are results of operations, until it returns a value or the time is over. Returns
+    /// `None` if the next entry has to go through [`Self::queue`].
     fn poll_entries<T>(
         &mut self,
         cx: &mut Context<'_>,
-        mut done: impl for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Option<T>>,
-    ) -> Poll<Result<T, Failure>> {
+        mut entry: impl FnMut(&mut Self) -> Result<Option<T>, Failure>,
+    ) -> Poll<Result<Option<T>, Failure>> {
+        let mut streamed = Duration::ZERO;
         loop {
             self.call.waker.register(cx.waker());
             self.take_ended(cx);
+            // Background work that sends nothing must end, even if it reads an endless stream.
+            if self.call.has_streamed() && (self.stage == Stage::Asked || self.call.sending() > 0) {
+                streamed += self.call.renew(self.begun.elapsed());
+                if streamed > SLICE && pin!(tokio::task::yield_now()).poll(cx).is_pending() {
+                    return Poll::Pending;
+                }
+            }
             if self.ended.is_empty() {
                 if !self.call.settled.swap(false, Relaxed) {
-                    if self.poll_wall(cx).is_ready() {
-                        let _ = self.call.exceeded.set(Limit::Wall);
-                        return Poll::Ready(Err(Failure::Limit(Limit::Wall)));
-                    }
-                    return Poll::Pending;
+                    ready!(self.poll_wall(cx));
+                    let _ = self.call.exceeded.set(Limit::Wall);
+                    return Poll::Ready(Err(Failure::Limit(Limit::Wall)));
                 }
                 self.started.append(&mut self.call.inherited());
             }
-            let slot = self.slot.clone();
-            let ended = &mut self.ended;
-            let entered = slot.enter(&self.call, &mut self.started, |ctx, vm| {
-                if vm.has_orphans() {
-                    vm.settle_orphans(ctx)?;
-                    slot.drain(ctx);
-                }
-                for _ in 0..BATCH {
-                    let Some((id, outcome)) = ended.pop_front() else {
-                        break;
-                    };
-                    vm.complete(ctx, id, outcome)?;
-                    // Each is a task of its own: what it causes runs before the next.
-                    if !slot.drain(ctx) {
-                        return Ok(None);
-                    }
-                }
-                let result = done(ctx, vm)?;
-                slot.drain(ctx);
-                Ok(result)
-            });
-            match entered {
-                Ok(Some(value)) => return Poll::Ready(Ok(value)),
-                Ok(None) => {}
-                Err(failure) => return Poll::Ready(Err(failure)),
+            if self.slot.turns.is_needed() || self.brings_much() {
+                return Poll::Ready(Ok(None));
+            }
+            if let Some(value) = entry(self)? {
+                return Poll::Ready(Ok(Some(value)));
             }
         }
     }
 
-    /// Polls what was begun, and takes in what has ended.
+    /// Enters the engine with the results of operations, and then calls `done`.
+    fn enter<T>(
+        &mut self,
+        done: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, &Call) -> rquickjs::Result<Option<T>>,
+    ) -> Result<Option<T>, Failure> {
+        let (slot, call, ended) = (&self.slot, &self.call, &mut self.ended);
+        slot.enter(call, &mut self.started, |ctx, vm| {
+            if vm.has_orphans() {
+                vm.settle_orphans(ctx)?;
+                slot.drain(ctx);
+            }
+            for _ in 0..BATCH {
+                let Some((id, outcome)) = ended.pop_front() else {
+                    break;
+                };
+                vm.complete(ctx, id, outcome)?;
+                // Each result is a separate task of the event loop: the jobs that it causes run before the next one.
+                if !slot.drain(ctx) {
+                    return Ok(None);
+                }
+            }
+            let result = done(ctx, vm, call)?;
+            slot.drain(ctx);
+            Ok(result)
+        })
+    }
+
+    /// Polls the operations and collects the finished ones.
     fn take_ended(&mut self, cx: &mut Context<'_>) {
         for started in self.started.drain(..) {
             self.operations.push(started);
@@ -290,7 +292,7 @@ impl Invocation {
         in_turn(&mut self.ended.make_contiguous()[known..]);
     }
 
-    /// The numbers of what has been begun and not been settled.
+    /// The ids of all unfinished operations.
     fn operations(&self) -> Vec<u64> {
         let polled = self.operations.ids();
         let started = self.started.iter().map(|one| one.id);
@@ -298,7 +300,7 @@ impl Invocation {
         polled.chain(started).chain(ended).collect()
     }
 
-    /// How many there are.
+    /// The number of unfinished operations.
     fn begun(&self) -> usize {
         self.operations.len() + self.started.len() + self.ended.len()
     }
@@ -308,42 +310,52 @@ impl Invocation {
         self.begun() > self.call.timeouts()
     }
 
-    /// Ready when the invocation has had its time. The timer exists only once something is waited for.
+    /// Ready when the total time is over. The timer is created only when the invocation waits.
     fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let end = self.begun + self.call.module.limits.wall;
+        let end = self.begun + self.call.wall();
         let wall = self
             .wall
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
+        if wall.deadline() != end {
+            wall.as_mut().reset(end);
+        }
         wall.as_mut().poll(cx)
     }
 
-    /// The hook has given its answer, or has failed.
+    /// Marks the hook as finished, with a result or an error.
     pub(super) fn finish(mut self) {
-        self.stage = Stage::Answered;
+        if self.stage == Stage::Asked {
+            self.stage = Stage::Answered;
+        }
     }
 
-    /// Whether somebody wants what is left when the hook's own time is over.
+    /// Whether the remaining operations are still needed after the hook.
     fn is_wanted(&self) -> bool {
         if self.call.exceeded.get().is_some() {
             return false;
         }
         let mut background = self.call.background.load(Relaxed) as usize;
         if background > 0 && self.stage == Stage::Asked {
-            // Without an answer its streams go to fetches of its own.
+            // The hook has returned no response, so its streams are the bodies of its own `fetch` calls.
             background = background.saturating_sub(self.call.sending());
         }
-        // It is still among those who are asked.
+        // This invocation itself is still counted.
         background > 0 || self.may_be_shared() && self.slot.present.asked.load(Relaxed) > 1
     }
 
-    /// What is left, to go on.
+    /// Moves the remaining operations into a new invocation.
     fn rest(&mut self) -> Self {
         self.slot.present.after.fetch_add(1, Relaxed);
+        self.take(Stage::After)
+    }
+
+    /// Moves everything into a new invocation at this stage.
+    fn take(&mut self, stage: Stage) -> Self {
         Self {
             slot: self.slot.clone(),
             call: self.call.clone(),
             _exchange: self.call.keeper(),
-            stage: Stage::After,
+            stage,
             counts: std::mem::replace(&mut self.counts, false),
             operations: std::mem::take(&mut self.operations),
             started: std::mem::take(&mut self.started),
@@ -353,31 +365,40 @@ impl Invocation {
         }
     }
 
-    /// Goes on until nobody wants it any more.
-    async fn go_on(mut self) {
+    /// Continues until the remaining operations are no longer needed.
+    async fn run_rest(&mut self) -> Result<(), Failure> {
         let slot = self.slot.clone();
         let present = &slot.present;
         let mut alone = pin!(present.alone.notified());
-        let ended = poll_fn(|cx| {
-            loop {
-                if let Poll::Ready(end) = self.poll_entries(cx, |_, _| Ok(None::<()>)) {
-                    return Poll::Ready(end.err());
+        let entry = |this: &mut Self| this.enter(|_, _, _| Ok(None::<()>));
+        loop {
+            let queues = poll_fn(|cx| {
+                loop {
+                    if let Poll::Ready(end) = self.poll_entries(cx, entry) {
+                        return Poll::Ready(end.map(|_| true));
+                    }
+                    if self.call.background.load(Relaxed) > 0 {
+                        return Poll::Pending;
+                    }
+                    self.leave();
+                    if !self.may_be_shared() || present.asked.load(Relaxed) == 0 {
+                        return Poll::Ready(Ok(false));
+                    }
+                    ready!(alone.as_mut().poll(cx));
+                    alone.set(present.alone.notified());
                 }
-                if self.call.background.load(Relaxed) > 0 {
-                    return Poll::Pending;
-                }
-                self.leave();
-                if !self.may_be_shared() || present.asked.load(Relaxed) == 0 {
-                    return Poll::Ready(None);
-                }
-                if alone.as_mut().poll(cx).is_pending() {
-                    return Poll::Pending;
-                }
-                alone.set(present.alone.notified());
+            });
+            if !queues.await? {
+                return Ok(());
             }
-        })
-        .await;
-        if let Some(failure) = ended
+            Box::pin(self.queue(entry)).await??;
+        }
+    }
+
+    /// The task of the remaining operations.
+    async fn go_on(mut self) {
+        let ended = self.run_rest().await;
+        if let Err(failure) = ended
             && self.call.background.load(Relaxed) > 0
         {
             let what = match self.call.sending() {
@@ -388,14 +409,14 @@ impl Invocation {
         }
     }
 
-    /// Nobody waits for it any more.
+    /// Stops counting this invocation as needed.
     fn leave(&mut self) {
         if std::mem::replace(&mut self.counts, false) {
             self.slot.present.answered();
         }
     }
 
-    /// Ends everything that is left.
+    /// Ends all remaining operations.
     fn end(&mut self) {
         self.call.closed.store(true, Relaxed);
         if let Some(outside) = &self.call.module.services.outside {
@@ -409,47 +430,47 @@ impl Invocation {
         self.started.clear();
         self.ended.clear();
         self.call.break_off();
-        let id = self.call.id;
-        // What it causes when there is nobody else gets a moment.
-        let spent = self
-            .call
-            .module
-            .limits
-            .cpu
-            .saturating_sub(Duration::from_millis(5));
-        let spent = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX);
-        self.call.spent.fetch_max(spent, Relaxed);
-        let slot = self.slot.clone();
-        let mut dropped = Vec::new();
-        let _ = slot.enter(&self.call, &mut dropped, |ctx, vm| {
-            vm.forget(id);
-            vm.abandon(&operations);
-            if !vm.has_orphans() {
-                return Ok(());
-            }
-            match vm.another(id) {
-                Some(other) => other.call_back(),
-                None => {
-                    vm.settle_orphans(ctx)?;
-                    slot.drain(ctx);
-                }
-            }
-            Ok(())
-        });
+        if self.slot.turns.is_taken()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (slot, call) = (self.slot.clone(), self.call.clone());
+            runtime.spawn(async move {
+                let _turn = slot.turns.take().await;
+                forget(&slot, &call, &operations);
+            });
+        } else {
+            forget(&self.slot, &self.call, &operations);
+        }
     }
 }
 
-/// Puts timers of 0 into the order in which they were set: the runtime wakes the last one first.
-fn in_turn(ended: &mut [(u64, Outcome)]) {
-    let turns = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
-    let mut ids: Vec<u64> = ended.iter_mut().filter(turns).map(|end| end.0).collect();
-    ids.sort_unstable();
-    for (end, id) in ended.iter_mut().filter(turns).zip(ids) {
-        end.0 = id;
-    }
+/// Removes an ended invocation and its unfinished operations from the engine.
+fn forget(slot: &Slot, call: &Arc<Call>, operations: &[u64]) {
+    // If there is no other invocation, the code that runs because of this gets a short time.
+    let spent = call
+        .module
+        .limits
+        .cpu
+        .saturating_sub(Duration::from_millis(10));
+    call.spent.store(spent.as_nanos() as u64, Relaxed);
+    let _ = slot.enter(call, &mut Vec::new(), |ctx, vm| {
+        vm.forget(call.id);
+        vm.abandon(operations);
+        if !vm.has_orphans() {
+            return Ok(());
+        }
+        match vm.another(call.id) {
+            Some(other) => other.call_back(),
+            None => {
+                vm.settle_orphans(ctx)?;
+                slot.drain(ctx);
+            }
+        }
+        Ok(())
+    });
 }
 
-/// The value of a hook that is there already; otherwise the promise is watched.
+/// The value of a promise that is already settled. Otherwise watches the promise.
 fn awaited<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -488,7 +509,7 @@ fn awaited<'js>(
     }
 }
 
-/// The gateway handles this rejection: it is no unhandled one.
+/// Marks a rejection as handled, because the gateway reports it.
 fn handled<'js>(_: &Ctx<'js>, vm: &Vm<'js>, promise: &rquickjs::Promise<'js>) {
     vm.unhandled
         .borrow_mut()
@@ -505,8 +526,11 @@ fn is_thenable(object: &rquickjs::Object<'_>) -> rquickjs::Result<bool> {
 
 impl Drop for Invocation {
     fn drop(&mut self) {
+        if self.stage == Stage::Moved {
+            return;
+        }
         if self.call.settled.load(Relaxed) {
-            // What was begun for it since it last looked.
+            // Operations that were started for this invocation since the last poll.
             self.started.append(&mut self.call.inherited());
         }
         if self.stage == Stage::After {

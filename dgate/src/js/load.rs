@@ -1,4 +1,4 @@
-//! Modules of a program: from a file, without resources.
+//! Loads modules in programs: from a file, without resources.
 
 use super::compile::siblings;
 use super::{Engine, Fault, JsModule, Source};
@@ -15,22 +15,22 @@ pub enum LoadError {
     /// A file cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// It is no module.
+    /// The sources have errors.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Invalid(Vec<Fault>),
 }
 
 impl JsModule {
-    /// Loads a module from a file, `.ts` or `.js`, with the files beside it that it imports. Limits and
-    /// permissions are the defaults; [`JsModule::compile`] takes others.
+    /// Loads a module from a `.ts` or `.js` file, together with the files beside it that it imports. It has the default
+    /// limits and permissions; use [`JsModule::compile`] to set others.
     ///
     /// # Errors
-    /// A file that cannot be read, and everything that is wrong with the sources.
+    /// A file cannot be read, or the sources have errors.
     pub async fn load(path: impl AsRef<Path>) -> Result<Self, LoadError> {
         let path = path.as_ref().to_owned();
         let loading = tokio::task::spawn_blocking(move || Self::load_now(&path));
@@ -51,7 +51,7 @@ impl JsModule {
     /// Compiles one of several modules that may import each other.
     ///
     /// # Errors
-    /// Everything that is wrong with the sources.
+    /// The sources have errors.
     pub fn compile(name: &str, modules: &[Module]) -> Result<Self, LoadError> {
         let sources: Vec<_> = modules
             .iter()
@@ -68,16 +68,16 @@ impl JsModule {
             None => Err(LoadError::Invalid(vec![Fault {
                 module: name.to_owned(),
                 position: None,
-                detail: "there is no such module".to_owned(),
+                detail: "the module does not exist".to_owned(),
             }])),
         }
     }
 }
 
-/// The extensions of modules, in the order in which they are looked for.
+/// The file extensions of modules, in the order in which they are tried.
 const EXTENSIONS: [&str; 4] = ["ts", "js", "mts", "mjs"];
 
-/// The file in a folder that `./name`, `./name.ts` or `./name.js` means.
+/// The file in a folder to which `./name`, `./name.ts` or `./name.js` refers.
 pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
     let name = specifier.strip_prefix("./").unwrap_or(specifier);
     let stem = name
@@ -88,7 +88,7 @@ pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
     files.into_iter().find(|file| file.is_file())
 }
 
-/// Why a file cannot be a resource, whose name is that of the file. Tests are none.
+/// Why a file name is not valid as a resource name. `None` for tests, which are not resources.
 pub(crate) fn unnameable(path: &Path) -> Option<String> {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     if stem.ends_with(".test") || is_name(&stem) {
@@ -113,17 +113,17 @@ pub(crate) fn unnameable(path: &Path) -> Option<String> {
     };
     let extension = path.extension().unwrap_or_default().to_string_lossy();
     Some(format!(
-        "the file's name becomes the module's, which is lower case only: rename it, for example to `{near}.{extension}`"
+        "module names are in lower case: rename the file, for example to `{near}.{extension}`"
     ))
 }
 
-/// A module with its file.
+/// A module and its file.
 pub(crate) struct InFile {
     pub(crate) path: PathBuf,
     pub(crate) module: Module,
 }
 
-/// A module, and after it the files beside it that it imports, directly or not. Each is named by its file.
+/// A module, followed by the files beside it that it imports, directly or indirectly. Each one is named after its file.
 pub(crate) fn family(path: &Path) -> Result<Vec<InFile>, LoadError> {
     let folder = path.parent().unwrap_or(Path::new(""));
     let mut known = BTreeSet::new();
@@ -143,7 +143,7 @@ pub(crate) fn family(path: &Path) -> Result<Vec<InFile>, LoadError> {
             _ => Language::TypeScript,
         };
         let module = Module::new("default", &*name, language, text);
-        // One that is not there is what the engine says of the import.
+        // The engine reports a missing file as an unresolved import.
         waiting.extend(siblings(&module).iter().filter_map(|s| beside(folder, s)));
         found.push(InFile { path, module });
     }

@@ -1,5 +1,5 @@
-//! The engine of modules: floor 6. A module is an implementation of the five hooks, so that the same
-//! [`dgate_core::ModuleLayer`] carries it as a native plugin.
+//! The JavaScript engine for modules. Floor 6. A module implements the five hooks, so [`dgate_core::ModuleLayer`] runs
+//! it like a native plugin.
 //!
 //! ```no_run
 //! use dgate::{ModuleLayer, Pipeline, Upstream};
@@ -10,10 +10,10 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Files, in the order of a module's life: `compile` (sources to groups of bytecode), `group` and `slot` (where
-//! it runs), `clock` and `watchdog` (how long), `hooks`, `invocation` and `call` (one run), `operation` and `vm` (what
-//! it waits for), `bridge` (requests and responses as JavaScript sees them), `lib` (what it finds), `trace` (places in
-//! its source), `raw` (the one place with `unsafe`).
+//! The files, in the order of a module's life: `compile` (sources to groups of bytecode), `group` and `slot` (where a
+//! module runs), `clock` and `watchdog` (time limits), `hooks`, `invocation` and `call` (one run), `operation` and `vm`
+//! (asynchronous operations), `bridge` (requests and responses in JavaScript), `lib` (built-in modules and globals),
+//! `turns` (long computations), `trace` (source positions), and `raw` (all `unsafe` code).
 
 mod bridge;
 mod call;
@@ -37,6 +37,7 @@ pub(crate) mod testing;
 mod tests;
 mod threads;
 mod trace;
+mod turns;
 mod vm;
 mod watchdog;
 
@@ -53,6 +54,7 @@ pub(crate) use outside::{Outside, Said};
 pub use store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
 };
+pub(crate) use turns::enter_worker;
 
-/// `dgate.d.ts`: what a module finds, for editors.
+/// `dgate.d.ts`, the types of the module API for editors.
 pub const TYPES: &str = include_str!("types/dgate.d.ts");

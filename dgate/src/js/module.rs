@@ -1,4 +1,4 @@
-//! A compiled module: what it exports, its limits, and what it may reach. `hooks` runs it.
+//! A compiled module: its exports, limits and permissions. `hooks` runs it.
 
 use super::call::{Call, Limit};
 use super::group::Group;
@@ -15,7 +15,7 @@ use metrics::Histogram;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The names of the hooks as exports; the first of each is the one in messages.
+/// The export names of the hooks. Messages use the first name of each.
 pub(super) const HOOKS: [&[&str]; 5] = [
     &["requestModifier"],
     &["fetchUpstream", "fetchUpstreamUrl"],
@@ -24,7 +24,7 @@ pub(super) const HOOKS: [&[&str]; 5] = [
     &["errorHandler"],
 ];
 
-/// The places of the hooks in [`HOOKS`].
+/// The indexes of the hooks in [`HOOKS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hook {
     RequestModifier,
@@ -39,7 +39,7 @@ impl Hook {
         HOOKS[self as usize][0]
     }
 
-    /// The set of one.
+    /// The set that contains only this hook.
     pub(super) fn set(at: usize) -> HookSet {
         [
             HookSet::REQUEST_MODIFIER,
@@ -51,41 +51,49 @@ impl Hook {
     }
 }
 
-/// Limits of each invocation.
+/// The limits of each invocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) cpu: Duration,
     pub(crate) wall: Duration,
-    /// Bytes.
+    /// In bytes.
     pub(crate) memory: usize,
     pub(crate) fetches: u32,
 }
 
-/// What a module may reach.
+/// The permissions of a module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Permissions {
-    /// Absent: public addresses.
+    /// `None`: public addresses.
     pub(crate) net: Option<Vec<NetPermission>>,
-    /// Absent: the namespace's own.
+    /// `None`: the collections of its own namespace.
     pub(crate) state: Option<Vec<String>>,
-    /// Absent: none.
+    /// `None`: no secrets.
     pub(crate) secrets: Option<Vec<String>>,
 }
 
 impl Permissions {
-    /// Where a connection to this target may go. `None`: nowhere.
+    /// The target with the address restrictions that apply to the module. `None` if the module may not access it.
     pub(crate) fn target(&self, target: Target) -> Option<Target> {
         match &self.net {
             None => Some(target.public_only()),
-            Some(hosts) => hosts
-                .iter()
-                .any(|entry| entry.allows(target.host(), target.port()))
-                .then_some(target),
+            Some(hosts) => {
+                let (host, port) = (target.host(), target.port());
+                let mut allowing = hosts.iter().filter(|entry| entry.allows(host, port));
+                let first = allowing.next()?;
+                // The owner of a domain can point names below it to any address, so wildcards only allow public ones.
+                let named = !first.is_wildcard() || allowing.any(|entry| !entry.is_wildcard());
+                Some(if named {
+                    target
+                } else {
+                    target.elsewhere_only()
+                })
+            }
         }
     }
 }
 
-/// What every invocation of a module knows of it.
+/// The data of a module that all its invocations share.
 pub(crate) struct Meta {
     pub(crate) namespace: Arc<str>,
     pub(crate) name: Arc<str>,
@@ -95,18 +103,18 @@ pub(crate) struct Meta {
     pub(crate) on_error: OnError,
     pub(crate) services: Arc<Services>,
     pub(crate) cache: Cache,
-    /// Positions of the source, for every module of the group: stack traces cross modules.
+    /// The source maps of all modules in the group, because stack traces cross modules.
     pub(crate) maps: Arc<Maps>,
-    /// Runs of its hooks.
+    /// Counts the runs of its hooks.
     pub(crate) tally: Arc<Tally>,
-    /// Its place in its group.
+    /// Its index in its group.
     pub(crate) place: usize,
-    /// How long it kept a thread.
+    /// How long it blocked its thread.
     pub(crate) entries: OnceLock<Histogram>,
 }
 
 impl Meta {
-    /// An exception as people read it: with the places in the source that they wrote.
+    /// Formats an exception with positions in the original source.
     pub(super) fn describe(&self, thrown: &Thrown) -> String {
         let mut text = format!("{}: {}", thrown.name, thrown.message);
         let stack = self.maps.stack(&thrown.stack);
@@ -117,12 +125,12 @@ impl Meta {
         text
     }
 
-    /// Logs what the module says.
+    /// Logs a message of the module.
     pub(super) fn log(&self, exchange: &Exchange, level: &str, text: &str) {
         self.write(exchange, level, text, false);
     }
 
-    /// Notes that it kept its thread for so long. Short entries, which are most, are not worth their counting.
+    /// Records how long the module blocked its thread. Short entries, which are most, are not recorded, to save time.
     pub(super) fn entered(&self, took: Duration) {
         let entries = self.entries.get_or_init(|| {
             metrics::histogram!(
@@ -173,6 +181,9 @@ impl Meta {
         let exchange = &call.exchange();
         match failure {
             Failure::Limit(limit) => {
+                if let Some(observer) = exchange.observer() {
+                    observer.module_limit();
+                }
                 let namespace = self.namespace.to_string();
                 metrics::counter!(
                     "dgate_module_limit_exceeded_total",
@@ -198,14 +209,14 @@ impl Meta {
                 self.write(
                     exchange,
                     "error",
-                    &format!("{hook}: defect of the gateway: {what}"),
+                    &format!("{hook}: bug in the gateway: {what}"),
                     true,
                 );
             }
         }
     }
 
-    /// What is said of a limit that was passed.
+    /// The message for an exceeded limit.
     pub(super) fn limit(&self, limit: Limit) -> String {
         let bound = match limit {
             Limit::Cpu => format!("{:?}", self.limits.cpu),
@@ -215,13 +226,13 @@ impl Meta {
             Limit::Stack => "the stack".to_owned(),
         };
         format!(
-            "module `{}` reached its limit `{}` ({bound})",
+            "module `{}` exceeded its limit `{}` ({bound})",
             self.name,
             limit.as_str()
         )
     }
 
-    /// A failure as the error that error handlers and clients see.
+    /// Converts a failure into the error for error handlers and clients.
     pub(super) fn error(&self, call: &Call, hook: Hook, failure: Failure) -> Error {
         if let Failure::Thrown(thrown) = &failure
             && let Some(original) = original(call, thrown)
@@ -231,30 +242,30 @@ impl Meta {
         self.note(call, hook.name(), &failure);
         match failure {
             Failure::Limit(limit) => {
-                Error::new(ErrorKind::ModuleLimit).with_detail(self.limit(limit))
+                Error::new(ErrorKind::ModuleLimit).with_private_detail(self.limit(limit))
             }
             Failure::Thrown(thrown) => Error::new(ErrorKind::Module)
-                .with_detail(format!("module `{}` failed in {}", self.name, hook.name()))
+                .with_private_detail(format!("module `{}` failed in {}", self.name, hook.name()))
                 .with_cause(self.describe(&thrown)),
             Failure::Broken(what) => Error::new(ErrorKind::Internal).with_cause(what),
         }
     }
 }
 
-/// A JavaScript or TypeScript module, compiled. `Clone` is one count.
+/// A compiled JavaScript or TypeScript module. Cloning it costs one reference count.
 #[derive(Clone)]
 pub struct JsModule(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
     pub(super) meta: Arc<Meta>,
     pub(super) group: Arc<Group>,
-    /// What it exports.
+    /// The exported hooks.
     pub(super) exports: HookSet,
     pub(super) isolation: Isolation,
 }
 
 impl JsModule {
-    /// The hooks that it exports.
+    /// The exported hooks.
     pub fn exports(&self) -> HookSet {
         self.0.exports
     }

@@ -1,6 +1,6 @@
-//! An *operation* is a host function that waits: it puts a future into the outbox of [`super::vm::Vm`] and returns a
-//! promise. The invocation polls the future, and enters the engine again to settle the promise with its outcome. It
-//! owns the operation: what becomes of those of an invocation that ends is told in `invocation`.
+//! An *operation* is an asynchronous host function. It puts a future into the outbox of [`super::vm::Vm`] and returns a
+//! promise. The invocation polls the future, and enters the engine again to settle the promise with the result. It owns
+//! the operation; `invocation` describes what happens to operations of an ended invocation.
 
 use super::raw;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use rquickjs::{CaughtError, Ctx, Function, IntoJs, Object, Promise, Result, Valu
 use std::pin::Pin;
 use std::task::{self, Poll};
 
-/// A future of the outbox with the number of its operation.
+/// A future from the outbox with the id of its operation.
 pub(crate) struct Started {
     pub(crate) id: u64,
     pub(super) work: BoxFuture<'static, Outcome>,
@@ -25,16 +25,16 @@ impl Future for Started {
     }
 }
 
-/// What an operation ends with.
+/// The result of an operation.
 pub(crate) enum Outcome {
     Undefined,
-    /// Of a timer of 0: those that were set together come in the order of their numbers.
+    /// A timer of 0. Such timers fire in the order of their ids.
     Turn,
     Null,
     Bytes(Bytes),
     Buffer(Bytes),
     Text(String),
-    /// JSON that is read in the engine.
+    /// JSON that the engine parses.
     Json(Bytes),
     Bool(bool),
     Answer(Box<super::lib::fetch::Answer>),
@@ -42,7 +42,7 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// As JavaScript has it; a failure is thrown.
+    /// Converts the result into a JavaScript value. Throws if the operation has failed.
     pub(super) fn value<'js>(self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         match self {
             Self::Fail(fail) => Err(ctx.throw(fail.value(ctx)?)),
@@ -57,7 +57,7 @@ impl Outcome {
         }
     }
 
-    /// A promise that is settled already.
+    /// A promise that is already settled with this result.
     pub(crate) fn settled<'js>(self, ctx: &Ctx<'js>) -> Result<Promise<'js>> {
         let (promise, resolve, reject) = Promise::new(ctx)?;
         settle(ctx, self.value(ctx), &resolve, &reject)?;
@@ -65,7 +65,7 @@ impl Outcome {
     }
 }
 
-/// Settles a promise as a value or what was thrown says.
+/// Settles a promise with a value or an exception.
 pub(super) fn settle<'js>(
     ctx: &Ctx<'js>,
     value: Result<Value<'js>>,
@@ -78,7 +78,7 @@ pub(super) fn settle<'js>(
     }
 }
 
-/// A promise that is rejected with what was thrown.
+/// A promise that is rejected with an exception.
 pub(crate) fn rejected<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Promise<'js>> {
     let reason = reason(ctx, error)?;
     let (promise, _, reject) = Promise::new(ctx)?;
@@ -86,7 +86,7 @@ pub(crate) fn rejected<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Pr
     Ok(promise)
 }
 
-/// What was thrown, for JavaScript to catch. The end of its time and of its memory are not: they go on.
+/// The exception as a value for a rejection. Exceeded time and memory limits are not converted but passed on.
 fn reason<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Value<'js>> {
     let reason = match CaughtError::from_error(ctx, error) {
         CaughtError::Exception(exception) => exception.into_value(),
@@ -100,7 +100,7 @@ fn reason<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Result<Value<'js>> {
     }
 }
 
-/// Why an operation fails.
+/// Why an operation failed.
 pub(crate) struct Fail {
     pub(crate) name: FailName,
     pub(crate) message: String,
@@ -108,7 +108,7 @@ pub(crate) struct Fail {
     pub(crate) code: Option<&'static str>,
 }
 
-/// The class of an error in JavaScript.
+/// The JavaScript class of an error.
 #[derive(Clone, Copy)]
 pub(crate) enum FailName {
     Type,
@@ -139,7 +139,7 @@ impl Fail {
         }
     }
 
-    /// The error as JavaScript has it.
+    /// Creates the JavaScript error.
     pub(crate) fn value<'js>(&self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         let globals = ctx.globals();
         let value: Object = match self.name {

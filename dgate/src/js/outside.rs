@@ -1,46 +1,46 @@
-//! What stands for the world around modules where there is none of a gateway's: `dgate module run` hears what they
-//! log, `dgate module test` answers their `fetch` calls too.
+//! Replaces the environment of modules outside a gateway: `dgate module run` receives their log, and
+//! `dgate module test` also answers their `fetch` calls.
 
 use dgate_core::{BoxFuture, Request, Response};
 use url::Url;
 
-/// See the top of this file.
+/// The environment of modules, as described at the top of this file.
 pub(crate) trait Outside: Send + Sync + 'static {
-    /// Whether [`Self::fetch`] answers, and no request goes to the network.
+    /// Whether `fetch` uses the network instead of [`Self::fetch`].
     fn is_network(&self) -> bool {
         false
     }
 
-    /// Answers a `fetch`; permissions are not looked at. What it fails with becomes the message of a `TypeError`.
+    /// Answers a `fetch` without checking permissions. An error becomes the message of a `TypeError`.
     fn fetch(&self, url: &Url, request: Request) -> BoxFuture<Result<Response, String>> {
         drop(request);
-        let message = format!("there is no network for {url}");
+        let message = format!("no network access for {url}");
         Box::pin(std::future::ready(Err(message)))
     }
 
-    /// Hears what a module wrote to `console`, and what it failed with.
+    /// Receives console output and exceptions of modules.
     fn said(&self, said: Said);
 
-    /// A hook begins; what it gives to `waitUntil` belongs to it.
+    /// Called when a hook starts. Work passed to `waitUntil` belongs to it.
     fn began(&self) {}
 
-    /// A hook has ended with everything that it gave to `waitUntil`.
+    /// Called when a hook and all its work passed to `waitUntil` have ended.
     fn ended(&self) {}
 }
 
-/// A line of a module's log.
+/// A log entry of a module.
 #[derive(Clone, Debug)]
 #[cfg_attr(
     not(feature = "cli"),
-    allow(dead_code, reason = "who reads it is in the command line")
+    allow(dead_code, reason = "only the command line reads it")
 )]
 pub(crate) struct Said {
     /// `debug`, `info`, `warn` or `error`.
     pub(crate) level: &'static str,
     pub(crate) module: String,
-    /// Exceptions with their places in the source.
+    /// Exceptions include their source positions.
     pub(crate) message: String,
     pub(crate) request_id: String,
-    /// The module failed: it did not say this itself.
+    /// Whether this is an exception and not console output.
     pub(crate) failure: bool,
 }

@@ -1,27 +1,30 @@
-//! The one place with `unsafe`: loading our own bytecode, reading the bytes of buffers and strings, and counting
-//! memory.
+//! The only `unsafe` code of the engine: it loads bytecode, reads the bytes of buffers and strings, and counts memory.
 //!
-//! Bytecode is no trust boundary: loading what somebody else made equals running native code. [`Bytecode`] can
-//! only be made by [`compile`], in this process, and is never stored or sent; so what [`load`] reads is valid.
-//! Bytes of a buffer are copied before anything else can run, so no slice into the engine's memory outlives
-//! the next line.
+//! Loading bytecode is as powerful as running native code. Therefore [`Bytecode`] can only be created by [`compile`] in
+//! this process, and is never stored or sent, so [`load`] always reads valid code. Bytes of a buffer are copied before
+//! any other code can run, so that no slice of the engine's memory is used later.
 
 #![allow(unsafe_code)]
+
+mod trigger;
+
+pub(super) use trigger::Trigger;
 
 use rquickjs::allocator::{Allocator, RustAllocator};
 use rquickjs::module::Declared;
 use rquickjs::{
-    ArrayBuffer, Ctx, Error, Module, Result, Runtime, String as JsString, TypedArray, Value,
-    WriteOptions, qjs,
+    ArrayBuffer, Context, Ctx, Error, Module, Result, Runtime, String as JsString, TypedArray,
+    Value, WriteOptions, qjs,
 };
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-/// Compiled code of one module, made in this process.
+/// The compiled code of a module, created in this process.
 pub(super) struct Bytecode(Box<[u8]>);
 
-/// Declares a module and gives its code: syntax errors and imports that do not resolve are exceptions. `places`
-/// are the lines and columns that stack traces show.
+/// Compiles a module. Syntax errors and unresolved imports are exceptions. `places` are the lines and columns for stack
+/// traces.
 pub(super) fn compile<'js>(
     ctx: &Ctx<'js>,
     name: &str,
@@ -37,19 +40,19 @@ pub(super) fn compile<'js>(
     Ok((module, Bytecode(code.into())))
 }
 
-/// Loads a compiled module; it is not evaluated yet.
+/// Loads a compiled module without evaluating it.
 pub(super) fn load<'js>(ctx: &Ctx<'js>, code: &Bytecode) -> Result<Module<'js, Declared>> {
-    // SAFETY: `Bytecode` is made by `compile` alone, with the engine that is linked into this process.
-    unsafe { Module::load(ctx.clone(), &code.0) }
+    // SAFETY: only `compile` creates `Bytecode`, with the engine that is linked into this process.
+    in_full(|| unsafe { Module::load(ctx.clone(), &code.0) })
 }
 
-/// A copy of the bytes of an `ArrayBuffer`, a typed array or a `DataView`; `None` for anything else.
+/// Copies the bytes of an `ArrayBuffer`, a typed array or a `DataView`. `None` for other values.
 pub(crate) fn copy_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
     let object = value.as_object()?;
     if let Some(array) = object.as_typed_array::<u8>() {
-        // The engine gives the length at the making of a view, which may follow that of its buffer.
+        // The engine returns the length from the creation of the view, but a view may track the length of its buffer.
         let length: Option<usize> = object.get("byteLength").ok();
-        // SAFETY: the getter ran before; the slice is copied at once.
+        // SAFETY: the getter has already run, and the slice is copied at once.
         let bytes = unsafe { array.as_bytes() }.filter(|bytes| Some(bytes.len()) == length);
         return bytes.map(<[u8]>::to_vec).or_else(|| view(object));
     }
@@ -60,23 +63,23 @@ pub(crate) fn copy_bytes(value: &Value<'_>) -> Option<Vec<u8>> {
     view(object)
 }
 
-/// Other views, by their own account of what they show, which is checked against the buffer.
+/// Copies the bytes of other views from the offset and length that they report, which are checked against the buffer.
 fn view(object: &rquickjs::Object<'_>) -> Option<Vec<u8>> {
     let buffer = ArrayBuffer::from_object(object.get("buffer").ok()?)?;
     let offset: usize = object.get("byteOffset").ok()?;
     let length: usize = object.get("byteLength").ok()?;
-    // SAFETY: the getters ran before; the slice is copied at once.
+    // SAFETY: the getters have already run, and the slice is copied at once.
     let all = unsafe { buffer.as_bytes() }?;
     all.get(offset..offset.checked_add(length)?)
         .map(<[u8]>::to_vec)
 }
 
-/// Looks at the text of a string where the engine has it: UTF-8, but for lone surrogates.
+/// Passes the text of a string to `look` without copying it. It is UTF-8, except for lone surrogates.
 pub(crate) fn look_at<T>(string: &JsString<'_>, look: impl FnOnce(&[u8]) -> T) -> Result<T> {
     let ctx = string.ctx().as_raw().as_ptr();
     let mut length = 0usize;
-    // SAFETY: the string belongs to the context. The engine gives so many bytes or null, and keeps them until they are
-    // given back.
+    // SAFETY: the string belongs to the context. The engine returns this number of bytes or null, and keeps the bytes
+    // until they are freed.
     unsafe {
         let text = qjs::JS_ToCStringLen(ctx, &mut length, string.as_raw());
         if text.is_null() {
@@ -88,46 +91,88 @@ pub(crate) fn look_at<T>(string: &JsString<'_>, look: impl FnOnce(&[u8]) -> T) -
     }
 }
 
-/// Bytes as an `ArrayBuffer`. They are copied: what the engine did not allocate itself it neither counts nor limits,
-/// and `transfer` makes any size of it.
+/// Creates an `ArrayBuffer`. The bytes are copied, because the engine would not count memory that it has not allocated,
+/// and `transfer` could resize it without a limit.
 pub(crate) fn buffer<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<ArrayBuffer<'js>> {
     ArrayBuffer::new_copy(ctx.clone(), bytes)
 }
 
-/// Bytes as a `Uint8Array`, copied as by [`buffer`].
+/// Creates a `Uint8Array`. The bytes are copied, as in [`buffer`].
 pub(crate) fn bytes_array<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<TypedArray<'js, u8>> {
     TypedArray::from_arraybuffer(buffer(ctx, bytes)?)
 }
 
-/// What is left for the engine's own needs above a memory limit: it has to make an error, to unwind and to run
-/// the jobs of others.
+/// Additional memory above the limit for the engine's own needs: to create an error, to unwind, and to run the jobs of
+/// other requests.
 const RESERVE: usize = 512 * 1024;
 
-/// The largest piece that is given out of the reserve.
+/// The largest allocation from the reserve.
 const SMALL: usize = 16 * 1024;
 
-/// The memory of one engine. Its own limit would not do: with nothing left for an error object it throws `null`,
-/// and jobs that cannot be queued are lost, so that their promises wait for ever.
+/// Memory that engines leave to the rest of the process, where a failed allocation would end it.
+const HEADROOM: usize = 8 * 1024 * 1024;
+
+/// How much an engine may grow between two checks of [`HEADROOM`].
+const STEP: usize = 2 * 1024 * 1024;
+
+/// Whether the system would give the process this much more memory. It may not under `ulimit -v` or `ulimit -d`.
+pub(super) fn process_has_room(size: usize) -> bool {
+    // The memory is never written, so it takes no pages.
+    let mut probe = Vec::<u8>::new();
+    let given = probe.try_reserve_exact(size.saturating_add(HEADROOM));
+    std::hint::black_box(&probe);
+    given.is_ok()
+}
+
+thread_local! { static IN_FULL: Cell<bool> = const { Cell::new(false) }; }
+
+/// Runs a step of bounded size that the engine cannot safely give up halfway. An exceeded limit is only recorded.
+fn in_full<T>(step: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IN_FULL.set(self.0);
+        }
+    }
+    let _restore = Restore(IN_FULL.replace(true));
+    step()
+}
+
+/// The memory of an engine. The engine's own limit is not sufficient: if no memory is left for an error object, it
+/// throws `null`, and it loses jobs that cannot be queued, so their promises never settle.
 #[derive(Debug)]
 pub(super) struct Memory {
     limit: usize,
+    /// The part of the limit for which the process had room.
+    granted: AtomicUsize,
     used: AtomicUsize,
+    /// Memory outside the engine that its objects hold, such as bodies.
+    held: AtomicUsize,
     exceeded: AtomicBool,
 }
 
 impl Memory {
-    /// Whether the limit was passed since this was last asked.
+    /// Returns whether the limit was exceeded since the last call.
     pub(super) fn exceeded(&self) -> bool {
         self.exceeded.load(Relaxed) && self.exceeded.swap(false, Relaxed)
     }
 
     fn room(&self, size: usize) -> bool {
-        let wanted = self.used.load(Relaxed).saturating_add(size);
-        if wanted <= self.limit {
+        let taken = self.used.load(Relaxed) + self.held.load(Relaxed);
+        let wanted = taken.saturating_add(size);
+        wanted <= self.granted.load(Relaxed) || self.grow(size, wanted)
+    }
+
+    #[cold]
+    fn grow(&self, size: usize, wanted: usize) -> bool {
+        if wanted <= self.limit && process_has_room(size) {
+            self.granted
+                .store(wanted.saturating_add(STEP).min(self.limit), Relaxed);
             return true;
         }
         self.exceeded.store(true, Relaxed);
-        size <= SMALL && wanted <= self.limit.saturating_add(RESERVE)
+        let most = self.granted.load(Relaxed).saturating_add(RESERVE);
+        size <= SMALL && wanted <= most || IN_FULL.get()
     }
 
     // Only one thread at a time is in an engine.
@@ -141,32 +186,65 @@ impl Memory {
     }
 }
 
-/// A runtime whose memory is counted and limited, in bytes.
-pub(super) fn runtime(limit: usize) -> Result<(Runtime, Arc<Memory>)> {
-    let memory = Arc::new(Memory {
-        limit,
-        used: AtomicUsize::new(0),
-        exceeded: AtomicBool::new(false),
-    });
-    let runtime = Runtime::new_with_alloc(Heap(memory.clone()))?;
-    Ok((runtime, memory))
+/// Memory outside the engine that one of its objects holds. It counts towards the limit until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    memory: Arc<Memory>,
+    size: usize,
 }
 
-/// The process's allocator, counted.
+impl Charge {
+    /// `None` if the limit does not allow this size.
+    pub(super) fn new(memory: &Arc<Memory>, size: usize) -> Option<Self> {
+        let allowed = memory.room(size);
+        allowed.then(|| {
+            // After they have left the engine, bodies may be dropped on any thread.
+            memory.held.fetch_add(size, Relaxed);
+            Self {
+                memory: memory.clone(),
+                size,
+            }
+        })
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.memory.held.fetch_sub(self.size, Relaxed);
+    }
+}
+
+/// An engine whose memory is counted and limited to this number of bytes.
+pub(super) fn engine(limit: usize) -> Result<(Context, Arc<Memory>)> {
+    if !process_has_room(0) {
+        return Err(Error::Allocation);
+    }
+    let memory = Arc::new(Memory {
+        limit,
+        granted: AtomicUsize::new(STEP.min(limit)),
+        used: AtomicUsize::new(0),
+        held: AtomicUsize::new(0),
+        exceeded: AtomicBool::new(false),
+    });
+    let context = in_full(|| Context::full(&Runtime::new_with_alloc(Heap(memory.clone()))?))?;
+    Ok((context, memory))
+}
+
+/// The allocator of the process, with counting.
 struct Heap(Arc<Memory>);
 
 impl Heap {
     fn counted(&self, piece: *mut u8) -> *mut u8 {
         if !piece.is_null() {
-            // SAFETY: `RustAllocator` has just made it.
+            // SAFETY: `RustAllocator` has just allocated it.
             self.0.add(unsafe { RustAllocator::usable_size(piece) });
         }
         piece
     }
 }
 
-// SAFETY: every piece is made, measured and freed by `RustAllocator`, which keeps the contract; what is added is
-// null in place of a piece, which the contract allows.
+// SAFETY: `RustAllocator` allocates, measures and frees all memory according to the contract. This type only returns
+// null in some cases, which the contract allows.
 unsafe impl Allocator for Heap {
     fn alloc(&mut self, size: usize) -> *mut u8 {
         match self.0.room(size) {
@@ -183,7 +261,7 @@ unsafe impl Allocator for Heap {
     }
 
     unsafe fn dealloc(&mut self, piece: *mut u8) {
-        // SAFETY: the engine gives back what it was given.
+        // SAFETY: the engine returns a pointer that it got from here.
         unsafe {
             self.0.subtract(RustAllocator::usable_size(piece));
             RustAllocator.dealloc(piece);
@@ -194,7 +272,7 @@ unsafe impl Allocator for Heap {
         if piece.is_null() {
             return self.alloc(size);
         }
-        // SAFETY: as above; a piece that could not be resized stays as it is.
+        // SAFETY: as above. If resizing fails, the memory stays unchanged.
         unsafe {
             let before = RustAllocator::usable_size(piece);
             if size > before && !self.0.room(size - before) {

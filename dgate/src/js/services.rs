@@ -1,23 +1,27 @@
-//! What the modules of a gateway share outside their engines: the client behind `fetch`, the caches, the stores
-//! behind `dgate/state` and `dgate/secrets`.
+//! The parts that the modules of a gateway share outside their engines: the client for `fetch`, the caches, and the
+//! stores for `dgate/state` and `dgate/secrets`.
 
-use super::lib::cache::Cache;
+use super::lib::cache::{Cache, WeakCache};
 use super::outside::Outside;
 use super::store::{MemorySecrets, MemoryState, SecretStore, StateStore};
 use super::threads::Threads;
 use dgate_core::Upstream;
+use dgate_core::units::Limit;
+use dgate_core::upstream::TimeoutsConfig;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use time::OffsetDateTime;
 
-/// See the top of this file.
+/// The services described at the top of this file.
 pub(crate) struct Services {
     pub(crate) client: Upstream,
-    caches: Mutex<HashMap<String, Cache>>,
+    /// By namespace and the time at which it was created. A cache is dropped with the last module that uses it.
+    caches: Mutex<HashMap<(String, OffsetDateTime), WeakCache>>,
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(super) threads: Threads,
-    /// Absent in a gateway that serves.
+    /// Set only outside a gateway, by the command line.
     pub(crate) outside: Option<Arc<dyn Outside>>,
 }
 
@@ -27,8 +31,11 @@ impl Services {
         secrets: Option<Arc<dyn SecretStore>>,
         outside: Option<Arc<dyn Outside>>,
     ) -> Arc<Self> {
-        // No retries: what fails, and whether it may be sent again, is the module's business.
-        let client = Upstream::builder().build();
+        // The signal of a `fetch` and the `wall` limit end the wait.
+        let mut timeouts = TimeoutsConfig::default();
+        (timeouts.request, timeouts.idle) = (Some(Limit::None), Some(Limit::None));
+        // No retries, because the module decides whether a request may be sent again.
+        let client = Upstream::builder().timeouts(&timeouts).build();
         Arc::new(Self {
             client: client
                 .expect("a client without endpoints and TLS settings has nothing to refuse"),
@@ -40,16 +47,17 @@ impl Services {
         })
     }
 
-    /// The cache of a namespace.
-    pub(crate) fn cache(&self, namespace: &str) -> Cache {
+    /// The cache of a namespace that was created at `since`. If a namespace is deleted and created again, it gets an
+    /// empty cache.
+    pub(crate) fn cache(&self, namespace: &str, since: OffsetDateTime) -> Cache {
         let mut caches = self.caches.lock();
-        match caches.get(namespace) {
-            Some(known) => known.clone(),
-            None => {
-                let made = Cache::new();
-                caches.insert(namespace.to_owned(), made.clone());
-                made
-            }
-        }
+        caches.retain(|_, cache| cache.upgrade().is_some());
+        let key = (namespace.to_owned(), since);
+        let known = caches.get(&key).and_then(WeakCache::upgrade);
+        known.unwrap_or_else(|| {
+            let made = Cache::new();
+            caches.insert(key, made.downgrade());
+            made
+        })
     }
 }

@@ -1,8 +1,8 @@
-//! A slot: one runtime with one context and the code of one group of modules.
+//! A slot: a runtime with one context and the code of one group of modules.
 //!
-//! It is entered for JavaScript only, never across an `await`. The interrupt handler ends what exceeds its
-//! time; after that, after an out-of-memory and after a panic of ours the slot is *retired*: requests that wait
-//! in it may finish, new ones get another.
+//! A thread enters it only to run JavaScript, never across an `await`. The interrupt handler stops code that exceeds
+//! its time. After that, or after an out-of-memory error or a panic of the host, the slot is *retired*: requests that
+//! wait in it may finish, and new ones get another slot.
 
 use super::bridge;
 use super::bridge::context::Context as JsContext;
@@ -12,7 +12,8 @@ use super::invocation::Present;
 use super::lib;
 use super::module::HOOKS;
 use super::operation::Started;
-use super::raw::{self, Bytecode, Memory};
+use super::raw::{self, Bytecode, Memory, Trigger};
+use super::turns::Turns;
 use super::vm::{Glue, HookFunctions, Rejection, Settled, Vm, vm};
 use super::watchdog::{self, LONG};
 use dgate_core::Error;
@@ -24,40 +25,52 @@ use rquickjs::{
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The stack that JavaScript may use. Threads of ours have at least 2 MiB.
+/// The stack size for JavaScript. All threads that run it have at least 2 MiB.
 const STACK: usize = 384 * 1024;
 
-/// The time that loading a group's modules may take.
+/// Time limit for loading the modules of a group.
 const LOAD: Duration = Duration::from_secs(1);
 
-/// The time that jobs of other requests get after an interrupt.
+/// Time for the jobs of other requests after an interrupt.
 const GRACE: Duration = Duration::from_millis(10);
 
-/// The compiled code of a group: modules that import each other, of one namespace.
+/// Number of slots in the process.
+static COUNT: AtomicUsize = AtomicUsize::new(0);
+
+/// The compiled code of a group: modules of one namespace that import each other.
 pub(super) struct Code {
     pub(super) namespace: Arc<str>,
-    /// By name, with `./` before it.
+    /// By name, with a leading `./`.
     pub(super) modules: BTreeMap<String, Bytecode>,
-    /// The names in the order of their places in [`Vm::hooks`].
+    /// The names in the order of [`Vm::hooks`].
     pub(super) places: Vec<String>,
-    /// The largest of the group's, in bytes.
+    /// The largest memory limit in the group, in bytes.
     pub(super) memory: usize,
-    /// The one that is a test and may import `dgate/test`.
+    /// The module that is a test and may import `dgate/test`.
     pub(super) test: Option<String>,
 }
 
-/// See the top of this file.
+/// A slot, as described at the top of this file.
 pub(super) struct Slot {
     context: Context,
+    code: Arc<Code>,
     clock: Arc<Clock>,
+    trigger: Arc<Trigger>,
     memory: Arc<Memory>,
     retired: AtomicBool,
-    /// The last entry took long.
+    /// Whether the last entry took long.
     slow: AtomicBool,
+    pub(super) turns: Arc<Turns>,
     pub(super) present: Present,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        COUNT.fetch_sub(1, Relaxed);
+    }
 }
 
 /// Why an entry or an invocation failed.
@@ -65,7 +78,7 @@ pub(super) struct Slot {
 pub(super) enum Failure {
     Limit(Limit),
     Thrown(Box<Thrown>),
-    /// A defect of ours.
+    /// A bug in the gateway.
     Broken(String),
 }
 
@@ -78,10 +91,10 @@ pub(super) struct Thrown {
     pub(super) code: String,
 }
 
-/// Names of the group's modules and of ours.
+/// Resolves the names of the group's modules and of the built-in ones.
 struct Names(Arc<Code>);
 
-/// Code of the group's modules and of ours.
+/// Loads the code of the group's modules and of the built-in ones.
 struct Codes(Arc<Code>);
 
 impl Resolver for Names {
@@ -92,20 +105,20 @@ impl Resolver for Names {
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> rquickjs::Result<String> {
-        // Modules of users have names with `./`; ours may import what users may not.
+        // Names of user modules start with `./`. Built-in modules may import internal ones.
         let test = name == lib::TEST && self.0.test.as_deref() == Some(base);
         if lib::is_public(name) || test || !base.starts_with("./") && lib::exists(name) {
             return Ok(name.to_owned());
         }
         match sibling(name, |name| self.0.modules.contains_key(name)) {
             Some(name) => Ok(name),
-            // The place of the importer is in the stack.
+            // The stack contains the position of the import.
             None => Err(rquickjs::Error::new_resolving(base, name)),
         }
     }
 }
 
-/// The module that `./name`, `./name.ts` or `./name.js` means, with `./` before its name.
+/// Finds the module to which `./name`, `./name.ts` or `./name.js` refers. The result starts with `./`.
 pub(super) fn sibling(specifier: &str, exists: impl Fn(&str) -> bool) -> Option<String> {
     if !specifier.starts_with("./") {
         return None;
@@ -134,10 +147,11 @@ impl Loader for Codes {
 }
 
 impl Slot {
-    /// Makes the runtime and evaluates the group's modules.
+    /// Creates the runtime and evaluates the modules of the group.
     pub(super) fn new(code: &Arc<Code>) -> Result<Self, Failure> {
-        let broken = |e: rquickjs::Error| Failure::Broken(e.to_string());
-        let (runtime, memory) = raw::runtime(code.memory).map_err(broken)?;
+        let (context, memory) =
+            raw::engine(code.memory).map_err(|_| Failure::Limit(Limit::Memory))?;
+        let runtime = context.runtime();
         let clock = Clock::new();
         runtime.set_max_stack_size(STACK);
         let watched = clock.clone();
@@ -154,9 +168,11 @@ impl Slot {
                 }
             },
         )));
-        let context = Context::full(&runtime).map_err(broken)?;
-        watchdog::watch(&clock, code);
+        COUNT.fetch_add(1, Relaxed);
         let slot = Self {
+            trigger: Arc::new(Trigger::new(context.clone())),
+            code: code.clone(),
+            turns: Arc::default(),
             context,
             clock,
             memory,
@@ -168,11 +184,27 @@ impl Slot {
         Ok(slot)
     }
 
+    /// Number of slots in the process.
+    pub(super) fn count() -> usize {
+        COUNT.load(Relaxed)
+    }
+
+    fn start_clock(&self, place: usize, budget: Duration) {
+        self.clock.enter(place, budget);
+        if budget.is_zero() {
+            // The watchdog would miss short entries.
+            self.trigger.pull();
+        }
+        if !self.clock.is_watched() {
+            watchdog::watch(&self.clock, &self.trigger, &self.code);
+        }
+    }
+
     fn load(&self, code: &Arc<Code>) -> Result<(), Failure> {
-        self.clock.enter(usize::MAX, LOAD);
+        self.start_clock(usize::MAX, LOAD);
         let loaded = catch_unwind(AssertUnwindSafe(|| {
             self.context.with(|ctx| {
-                let result = load(&ctx, code, &self.clock);
+                let result = load(&ctx, code, &self.clock, &self.memory);
                 if self.clock.tripped() {
                     return Err(Failure::Limit(Limit::Cpu));
                 }
@@ -186,18 +218,18 @@ impl Slot {
         loaded.unwrap_or_else(|_| Err(Failure::Broken("loading panicked".to_owned())))
     }
 
-    /// Whether new requests should go elsewhere.
+    /// Whether new requests should use another slot.
     pub(super) fn is_retired(&self) -> bool {
         self.retired.load(Relaxed)
     }
 
-    /// Whether a thread is in it.
+    /// Whether a thread is in the slot.
     pub(super) fn is_entered(&self) -> bool {
         self.clock.is_running()
     }
 
-    /// Runs something in the engine for an invocation, and then all jobs that are due. What the invocation
-    /// started meanwhile is put into `started`.
+    /// Runs an action in the engine for an invocation, followed by all pending jobs. New operations are added to
+    /// `started`.
     pub(super) fn enter<R>(
         &self,
         call: &Arc<Call>,
@@ -205,7 +237,7 @@ impl Slot {
         work: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<R>,
     ) -> Result<R, Failure> {
         if self.slow.load(Relaxed) {
-            // Answers that are complete do not wait for it.
+            // Sends complete responses first, so that they do not wait for this entry.
             dgate_core::batch::flush();
         }
         let entry =
@@ -234,19 +266,19 @@ impl Slot {
         let limits = &call.module.limits;
         let before = call.spent.load(Relaxed);
         let left = limits.cpu.saturating_sub(Duration::from_nanos(before));
-        self.clock.enter(call.module.place, left);
+        self.start_clock(call.module.place, left);
         vm.current.replace(Some(call.clone()));
-        let mut result = work(ctx, vm).map_err(|e| failure(ctx, e));
+        let mut result = work(ctx, vm).map_err(|e| self.clock.with_extra_time(|| failure(ctx, e)));
         if let Err(Failure::Thrown(thrown)) = &mut result
             && self.clock.tripped()
         {
             let _ = call.interrupted.set(std::mem::take(&mut thrown.stack));
         }
         if matches!(result, Err(Failure::Thrown(_))) {
-            // What it did before may be what others wait for.
+            // Other invocations may wait for results of the code before the exception.
             drain(ctx, &self.clock);
         }
-        // What a hook that failed has put into `ctx.state` is there for error handlers, as a plugin's is.
+        // Error handlers see the values that a failed hook has stored in `ctx.state`, as with plugins.
         if matches!(result, Err(Failure::Thrown(_))) {
             let context = vm.contexts.borrow().get(call.id).cloned();
             let stored = context.map(|context| JsContext::store_state(&context, ctx));
@@ -257,6 +289,7 @@ impl Slot {
         let interrupted = self.clock.tripped();
         let (took, spent) = self.clock.spent();
         call.spent.store(before + spent.as_nanos() as u64, Relaxed);
+        self.turns.record(spent);
         self.slow.store(took > SLOW, Relaxed);
         if took > SLOW {
             call.module.entered(took);
@@ -267,11 +300,12 @@ impl Slot {
                 namespace = &*call.module.namespace,
                 module = &*call.module.name,
                 seconds = took.as_secs_f64(),
-                "a module kept its thread for long: nothing else ran there meanwhile",
+                "a module blocked its thread for a long time and delayed other work",
             );
         }
         if interrupted {
-            // The state of promises means nothing now; jobs of others get a moment, in the name of one of them.
+            // The state of this invocation's promises is now undefined. The jobs of others get a short time, for one of
+            // their invocations.
             self.retired.store(true, Relaxed);
             let other = vm.another(call.id);
             if let Some(other) = &other {
@@ -286,7 +320,7 @@ impl Slot {
             result = Err(Failure::Limit(Limit::Cpu));
         }
         vm.current.replace(None);
-        // The engine's own error can be caught, and lost with the job that it ends.
+        // Code can catch the engine's own error, or it is lost with the job that it ends.
         if self.memory.exceeded() {
             result = Err(Failure::Limit(Limit::Memory));
         }
@@ -308,7 +342,7 @@ impl Slot {
         result
     }
 
-    /// Which hooks each module exports, by its place.
+    /// The hooks that each module exports, by index.
     pub(super) fn exports(&self) -> Vec<[bool; 5]> {
         self.context.with(|ctx| match vm(&ctx) {
             Ok(vm) => vm
@@ -321,12 +355,12 @@ impl Slot {
         })
     }
 
-    /// Runs all jobs that are due; false when the time was over.
+    /// Runs all pending jobs. Returns false if the time was over.
     pub(super) fn drain(&self, ctx: &Ctx<'_>) -> bool {
         drain(ctx, &self.clock)
     }
 
-    /// Bytes that the engine has allocated.
+    /// Number of bytes that the engine has allocated.
     #[cfg(test)]
     pub(super) fn memory(&self) -> i64 {
         self.context.runtime().memory_usage().malloc_size
@@ -344,7 +378,7 @@ fn drain(ctx: &Ctx<'_>, clock: &Clock) -> bool {
     }
 }
 
-/// Rejections that nothing handled are the module's business: they are logged and kill nothing.
+/// Logs unhandled rejections. They do not end the invocation.
 fn report<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
     if vm.unhandled.borrow().is_empty() {
         return;
@@ -359,9 +393,14 @@ fn report<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
     }
 }
 
-/// Natives, our own JavaScript, then the group's modules.
-fn load<'js>(ctx: &Ctx<'js>, code: &Arc<Code>, clock: &Arc<Clock>) -> rquickjs::Result<()> {
-    ctx.store_userdata(Vm::new(clock.clone()))
+/// Loads the native functions, the built-in modules and the modules of the group.
+fn load<'js>(
+    ctx: &Ctx<'js>,
+    code: &Arc<Code>,
+    clock: &Arc<Clock>,
+    memory: &Arc<Memory>,
+) -> rquickjs::Result<()> {
+    ctx.store_userdata(Vm::new(clock.clone(), memory.clone()))
         .map_err(|_| rquickjs::Error::Unknown)?;
     let native = Object::new(ctx.clone())?;
     bridge::install(ctx, &native)?;
@@ -391,19 +430,19 @@ fn evaluate<'js>(ctx: &Ctx<'js>, module: Module<'js, Declared>) -> rquickjs::Res
     module.namespace()
 }
 
-/// The value of a promise that must be there once all jobs have run: nothing can be waited for here.
+/// The value of a promise that must be settled after all jobs have run, because loading cannot wait.
 fn finished<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Value<'js>> {
     while promise.state() == PromiseState::Pending && ctx.execute_pending_job() {}
     match promise.result::<Value>() {
         Some(value) => value,
         None => Err(rquickjs::Exception::throw_type(
             ctx,
-            "the module waits at its top level for something that does not come: await within hooks",
+            "top-level await is not possible here: use await inside hooks",
         )),
     }
 }
 
-/// The hooks that a module exports: by name, or as properties of its default export.
+/// Finds the hooks that a module exports, by name or as properties of its default export.
 fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>> {
     let default: Option<Object> = match exports.contains_key("default")? {
         true => exports.get::<_, Value>("default")?.into_object(),
@@ -424,7 +463,7 @@ fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>>
         let Some(function) = object.get::<_, Value>(name)?.into_function() else {
             return Ok(None);
         };
-        // `this` within the hook is the object it was written in.
+        // Inside the hook, `this` is the default export.
         let bind: Function = function.get("bind")?;
         bind.call((rquickjs::function::This(function), object.clone()))
             .map(Some)
@@ -440,7 +479,7 @@ fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>>
     Ok(hooks)
 }
 
-/// Turns what the engine reports into ours; an exception is taken out of the context.
+/// Converts an error of the engine, and takes the exception out of the context.
 pub(super) fn failure<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Failure {
     let thrown = match CaughtError::from_error(ctx, error) {
         CaughtError::Error(rquickjs::Error::Allocation) => return Failure::Limit(Limit::Memory),
@@ -462,7 +501,7 @@ pub(super) fn failure<'js>(ctx: &Ctx<'js>, error: rquickjs::Error) -> Failure {
     }
 }
 
-/// Reads an exception without running more of the module than its getters.
+/// Reads an exception. Of the module's code, only getters can run.
 pub(super) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     let value = match caught {
         CaughtError::Exception(exception) => exception.into_value(),
@@ -512,7 +551,7 @@ pub(super) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     thrown
 }
 
-/// What a settled promise holds, or its rejection as an exception.
+/// The value of a settled promise. A rejection is thrown.
 pub(super) fn value_of<'js>(ctx: &Ctx<'js>, settled: Settled<'js>) -> rquickjs::Result<Value<'js>> {
     match settled {
         Settled::Fulfilled(value) => Ok(value),
@@ -520,7 +559,7 @@ pub(super) fn value_of<'js>(ctx: &Ctx<'js>, settled: Settled<'js>) -> rquickjs::
     }
 }
 
-/// A text of a value that is no object, for people.
+/// A readable text for a value that is not an object.
 fn plain(value: &Value<'_>) -> String {
     if value.is_null() {
         "null".to_owned()
@@ -537,7 +576,7 @@ fn plain(value: &Value<'_>) -> String {
     }
 }
 
-/// Reads the error of a body that a hook failed with, when the exception is that one.
+/// Finds the original error, if the hook failed with the error of a body.
 pub(super) fn original(call: &Call, thrown: &Thrown) -> Option<Error> {
     if thrown.code.is_empty() {
         return None;

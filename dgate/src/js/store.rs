@@ -1,5 +1,5 @@
-//! Where `dgate/state` and `dgate/secrets` read and write: traits, and the ones in memory that a gateway
-//! without storage has.
+//! The traits of the stores for `dgate/state` and `dgate/secrets`, and their implementations in memory for gateways
+//! without storage.
 
 use async_trait::async_trait;
 use parking_lot::RwLock;
@@ -7,53 +7,53 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The most bytes of documents that the store in memory holds.
+/// Maximum size of all documents in memory, in bytes.
 const CAPACITY: usize = 256 * 1024 * 1024;
 
 /// One document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
-    /// Its id in its collection.
+    /// The id in its collection.
     pub id: String,
-    /// JSON.
+    /// The content as JSON.
     pub data: String,
-    /// Counts its writes from 1.
+    /// Number of writes, starting at 1.
     pub version: u64,
 }
 
 /// A page of documents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// In the order of their ids.
+    /// Sorted by id.
     pub items: Vec<Document>,
-    /// Where the next page begins; absent at the end.
+    /// The cursor of the next page. `None` at the end.
     pub next: Option<String>,
 }
 
-/// Which documents `list` gives.
+/// Selects the documents for `list`.
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// What their ids begin with.
+    /// Only ids with this prefix.
     pub prefix: String,
-    /// How many at most.
+    /// Maximum number of documents.
     pub limit: usize,
-    /// The `next` of the page before.
+    /// The `next` of the previous page.
     pub cursor: Option<String>,
 }
 
-/// Why a store refuses.
+/// An error of a store.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct StoreError {
-    /// `conflict`, `invalid`, `not_found`, `forbidden`, `too_large` or `unavailable`: the property `code` of the
-    /// error in JavaScript.
+    /// `conflict`, `invalid`, `not_found`, `forbidden`, `too_large` or `unavailable`. This is the `code` property of
+    /// the JavaScript error.
     pub code: &'static str,
-    /// For people.
+    /// The message.
     pub message: String,
 }
 
 impl StoreError {
-    /// An error.
+    /// Creates an error.
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -62,17 +62,17 @@ impl StoreError {
     }
 }
 
-/// Documents, by namespace, collection and id. Who may reach which is decided before.
+/// Stores documents by namespace, collection and id. Permissions are checked before.
 #[async_trait]
 pub trait StateStore: Send + Sync + 'static {
-    /// One document.
+    /// Reads a document.
     async fn get(
         &self,
         namespace: &str,
         collection: &str,
         id: &str,
     ) -> Result<Option<Document>, StoreError>;
-    /// Writes one. `if_version`: only over that version, 0 meaning none.
+    /// Writes a document. With `if_version`, only if it has this version; 0 means that it must not exist.
     async fn put(
         &self,
         namespace: &str,
@@ -82,23 +82,27 @@ pub trait StateStore: Send + Sync + 'static {
         if_version: Option<u64>,
         ttl: Option<Duration>,
     ) -> Result<Document, StoreError>;
-    /// Deletes one, if it is there.
+    /// Deletes a document, if it exists.
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError>;
-    /// A page of them.
+    /// Returns a page of documents.
     async fn list(
         &self,
         namespace: &str,
         collection: &str,
         query: Query,
     ) -> Result<Page, StoreError>;
-    /// Whether modules of other namespaces may read a collection.
+    /// Whether modules of other namespaces may read the collection.
     async fn is_public(&self, namespace: &str, collection: &str) -> bool;
+    /// Returns when later reads see every write that was acknowledged before, by any node of a cluster.
+    async fn catch_up(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
-/// Secrets, by namespace and name.
+/// Provides secrets by namespace and name.
 #[async_trait]
 pub trait SecretStore: Send + Sync + 'static {
-    /// The value of one.
+    /// The value of a secret.
     async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError>;
 }
 
@@ -116,7 +120,7 @@ impl Entry {
     }
 }
 
-/// Documents in memory: gone when the process ends.
+/// Stores documents in memory. They are lost when the process ends.
 #[derive(Default)]
 pub struct MemoryState {
     documents: RwLock<BTreeMap<Place, Entry>>,
@@ -168,7 +172,7 @@ impl StateStore for MemoryState {
         if data.len() > before && bytes > CAPACITY {
             return Err(StoreError::new(
                 "unavailable",
-                "the store in memory is full",
+                "the in-memory store is full",
             ));
         }
         self.bytes.fetch_add(data.len(), Relaxed);
@@ -231,12 +235,12 @@ impl StateStore for MemoryState {
     }
 }
 
-/// Secrets in memory.
+/// Stores secrets in memory.
 #[derive(Default)]
 pub struct MemorySecrets(RwLock<HashMap<(String, String), String>>);
 
 impl MemorySecrets {
-    /// Sets one.
+    /// Sets a secret.
     pub fn set(&self, namespace: &str, name: &str, value: impl Into<String>) {
         let key = (namespace.to_owned(), name.to_owned());
         self.0.write().insert(key, value.into());

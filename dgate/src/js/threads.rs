@@ -1,4 +1,4 @@
-//! Threads of their own for `isolation: thread`: a native call that the interrupt cannot reach stalls no worker.
+//! Threads for `isolation: thread`, so that a long native call that cannot be interrupted does not block a worker.
 
 use super::call::Limit;
 use super::slot::Failure;
@@ -9,13 +9,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout_at};
 
-/// How many there are. They are for code that may hold them; more would take cores from the workers.
+/// Number of threads. They run code that may block them, and more would take CPU time from the workers.
 pub(super) const THREADS: usize = SIDE_THREADS;
 
-/// Invocations that wait for a thread; above it they fail at once.
+/// Maximum number of invocations that wait for a thread. Further ones fail at once.
 const QUEUE: usize = 1024;
 
-/// Gets the number of its thread.
+/// A job, which gets the index of its thread.
 type Job = Box<dyn FnOnce(usize) + Send>;
 
 /// Started when the first module needs them.
@@ -30,11 +30,11 @@ struct Thread {
     load: Arc<Load>,
 }
 
-/// What keeps a thread from the next job.
+/// The load of a thread.
 #[derive(Default)]
 struct Load {
     queued: AtomicUsize,
-    /// It is not waiting for anything: perhaps it is in a call that takes long.
+    /// Whether it is running code and not waiting. It may be in a long call.
     busy: AtomicBool,
 }
 
@@ -45,11 +45,11 @@ impl Load {
 }
 
 impl Threads {
-    /// Runs an invocation on the thread that is likeliest to begin at once, until `end`. Dropping the future ends
-    /// the invocation.
+    /// Runs an invocation until `end`, on the thread that will probably start it first. Dropping the future ends the
+    /// invocation. The end may move while it runs.
     pub(super) async fn run<T, F>(
         &self,
-        end: Instant,
+        end: impl Fn() -> Instant,
         work: impl FnOnce(usize) -> F + Send + 'static,
     ) -> Result<T, Failure>
     where
@@ -59,18 +59,18 @@ impl Threads {
         let threads = self
             .started
             .get_or_init(|| (0..THREADS).map(start).collect());
-        let (mut send, receive) = oneshot::channel();
+        let (mut send, mut receive) = oneshot::channel();
         let job: Job = Box::new(move |thread| {
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    // First: whoever gave up while this waited for the thread needs nothing any more.
+                    // First, because a caller that gave up in the meantime needs no result.
                     biased;
                     () = send.closed() => {}
                     result = work(thread) => drop(send.send(result)),
                 }
             });
         });
-        // Beginning with another one each time, of which the first is taken among equals.
+        // Starts with a different thread each time, because the first one of equal load is chosen.
         let first = self.next.fetch_add(1, Relaxed);
         let turn = (0..threads.len()).map(|n| &threads[first.wrapping_add(n) % threads.len()]);
         let full = || Failure::Broken("too many invocations wait for a thread".to_owned());
@@ -80,10 +80,16 @@ impl Threads {
             thread.load.queued.fetch_sub(1, Relaxed);
             return Err(full());
         }
-        match timeout_at(end, receive).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Failure::Broken("the module's thread has ended".to_owned())),
-            Err(_) => Err(Failure::Limit(Limit::Wall)),
+        loop {
+            let until = end();
+            match timeout_at(until, &mut receive).await {
+                Ok(Ok(result)) => return result,
+                Ok(Err(_)) => {
+                    return Err(Failure::Broken("the module's thread has ended".to_owned()));
+                }
+                Err(_) if end() > until => {}
+                Err(_) => return Err(Failure::Limit(Limit::Wall)),
+            }
         }
     }
 }
@@ -99,7 +105,7 @@ fn start(at: usize) -> Thread {
             .on_thread_park(move || parks.busy.store(false, Relaxed))
             .on_thread_unpark(move || wakes.busy.store(true, Relaxed))
             .build();
-        // Without a runtime the channel closes, and invocations say so.
+        // Without a runtime, the channel closes and the invocations report it.
         let Ok(runtime) = runtime else { return };
         let local = LocalSet::new();
         local.block_on(&runtime, async move {
@@ -114,7 +120,7 @@ fn start(at: usize) -> Thread {
         .stack_size(2 * 1024 * 1024)
         .spawn(body);
     if let Err(error) = spawned {
-        tracing::error!(%error, "no thread for modules");
+        tracing::error!(%error, "cannot start a thread for modules");
     }
     Thread { jobs, load }
 }

@@ -1,19 +1,19 @@
-//! Places in stack traces: from the JavaScript that runs to the source that people wrote.
+//! Maps the positions in stack traces from the running JavaScript to the original source.
 
 use std::collections::HashMap;
 
-/// The most frames that are shown of a stack.
+/// Maximum number of frames shown per stack.
 const FRAMES: usize = 16;
 
-/// The source maps of a group's modules, by name without `./`.
+/// The source maps of the modules in a group, by name without `./`.
 #[derive(Default)]
 pub(crate) struct Maps(HashMap<String, Source>);
 
-/// How a module was written.
+/// The source of a module.
 pub(crate) struct Source {
     /// `.ts` or `.js`
     pub(crate) extension: &'static str,
-    /// Absent when what runs is what was written.
+    /// `None` if the source runs unchanged.
     pub(crate) map: Option<dgate_typescript::SourceMap>,
 }
 
@@ -22,13 +22,13 @@ impl Maps {
         self.0.insert(name, source);
     }
 
-    /// A stack trace of the engine with the places of the sources; frames of our own JavaScript are left out.
+    /// A stack trace of the engine with source positions, without the frames of built-in modules.
     pub(crate) fn stack(&self, stack: &str) -> String {
         let frames = stack.lines().filter_map(|line| self.frame(line.trim()));
         frames.take(FRAMES).collect::<Vec<_>>().join("\n")
     }
 
-    /// The place of the topmost frame that is in a module of users: its name, line and column.
+    /// The position of the topmost frame in a user module: module name, line and column.
     pub(crate) fn first_place(&self, stack: &str) -> Option<(String, u32, u32)> {
         stack.lines().find_map(|line| {
             let line = line.trim().strip_prefix("at ")?;

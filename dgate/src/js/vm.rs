@@ -1,6 +1,6 @@
-//! What a slot's JavaScript finds on the Rust side: the invocation it runs for, the table of operations that
-//! it waits for, and functions of ours that Rust calls. It lives in the runtime's userdata, since a JavaScript
-//! value kept outside would abort the process when the runtime is dropped.
+//! The Rust data of a slot: the running invocation, the table of pending operations, and the JavaScript functions that
+//! Rust calls. It is stored in the runtime's userdata, because a JavaScript value elsewhere would abort the process
+//! when the runtime is dropped.
 
 use super::bridge::context::Context;
 use super::bridge::headers::Headers;
@@ -9,6 +9,7 @@ use super::bridge::response::Response;
 use super::call::Call;
 use super::clock::Clock;
 use super::operation::{Fail, Outcome, Started, settle, throw_dom};
+use super::raw::{Charge, Memory};
 use futures_util::future::{AbortHandle, BoxFuture};
 use rquickjs::class::JsClass;
 use rquickjs::function::Constructor;
@@ -16,11 +17,11 @@ use rquickjs::runtime::UserDataGuard;
 use rquickjs::{Class, Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use url::Url;
 
-/// The longest URL that is remembered, in bytes.
+/// The longest cached URL, in bytes.
 const SHORT: usize = 1024;
 
 /// A promise that an operation will settle.
@@ -29,25 +30,25 @@ struct Pending<'js> {
     resolve: Function<'js>,
     reject: Function<'js>,
     abort: Option<AbortHandle>,
-    /// Ends without a word, by `clearTimeout` or with its invocation.
+    /// A timer. It may end without settling its promise, through `clearTimeout` or with its invocation.
     timer: bool,
 }
 
-/// A promise that was rejected, and why.
+/// A rejected promise and its reason.
 #[derive(JsLifetime)]
 pub(crate) struct Rejection<'js> {
     pub(crate) promise: Value<'js>,
     pub(crate) reason: Value<'js>,
 }
 
-/// How an awaited hook ended.
+/// The result of an awaited hook.
 #[derive(JsLifetime)]
 pub(crate) enum Settled<'js> {
     Fulfilled(Value<'js>),
     Rejected(Value<'js>),
 }
 
-/// An invocation, and how its hook ended once it has.
+/// An invocation and the result of its hook.
 #[derive(JsLifetime)]
 struct Known<'js> {
     call: Weak<Call>,
@@ -76,21 +77,22 @@ pub(crate) struct Glue<'js> {
     pub(crate) read: Function<'js>,
     /// `pump(stream, sink)`: sends a stream to a native sink.
     pub(crate) pump: Function<'js>,
-    /// `heed(signal, operation, promise)`: the signal ends the operation.
+    /// `heed(signal, operation, promise)`: the signal aborts the operation.
     pub(crate) heed: Function<'js>,
-    /// `until(promise, id)`: background work.
+    /// `until(promise, id)`: reports the end of background work.
     pub(crate) until: Function<'js>,
-    /// `abortable(signal, operation, promise)`: cancels it when the signal says so.
+    /// `abortable(signal, operation, promise)`: the signal aborts a `fetch` and the reading of its response.
     pub(crate) abortable: Function<'js>,
+    /// `signal(hasLeft, changed)`: the signal of a request.
+    pub(crate) signal: Function<'js>,
     pub(crate) search_params: Constructor<'js>,
     pub(crate) readable: Constructor<'js>,
     pub(crate) abort_signal: Constructor<'js>,
     /// `Object.prototype`
     pub(crate) plain: Object<'js>,
-    /// One empty object of each class whose objects come and go with requests: the engine keeps a shape only as
-    /// long as something has it.
+    /// An empty object of each class that requests create. The engine drops the shape of a class with its last object.
     _shapes: Vec<Object<'js>>,
-    /// The prototypes of the classes that requests make objects of.
+    /// The prototypes of the classes that requests create.
     pub(crate) context: Object<'js>,
     pub(crate) request: Object<'js>,
     pub(crate) response: Object<'js>,
@@ -122,6 +124,7 @@ impl<'js> Glue<'js> {
             heed: exports.get("heed")?,
             until: exports.get("until")?,
             abortable: exports.get("abortable")?,
+            signal: exports.get("signal")?,
             search_params: globals.get("URLSearchParams")?,
             readable: globals.get("ReadableStream")?,
             abort_signal: globals.get("AbortSignal")?,
@@ -138,11 +141,12 @@ fn prototype<'js, C: JsClass<'js>>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
     Class::<C>::prototype(ctx)?.ok_or(rquickjs::Error::Unknown)
 }
 
-/// Tables by numbers that count upwards. A `HashMap` with its hash against attackers costs several times as much.
+/// A table with ascending ids as keys. A `HashMap` costs several times as much, because its hash is protected against
+/// attacks.
 type ById<T> = BTreeMap<u64, T>;
 
-/// The contexts of hooks, by the number of the invocation. Most hooks end where they began, so that the newest has
-/// a place of its own.
+/// The contexts of hooks, by the id of the invocation. Most hooks end in their first entry, so the newest context has
+/// its own field.
 #[derive(Default, JsLifetime)]
 pub(crate) struct Contexts<'js> {
     newest: u64,
@@ -176,34 +180,41 @@ impl<'js> Contexts<'js> {
 /// The five hooks of one module, in the order of [`super::module::HOOKS`].
 pub(crate) type HookFunctions<'js> = Vec<Option<Function<'js>>>;
 
-/// See the top of this file.
+/// The data of a slot, as described at the top of this file.
 #[derive(JsLifetime)]
 pub(crate) struct Vm<'js> {
-    /// For loops of ours: no interrupt reaches them.
+    /// For native loops, which the interrupt handler cannot stop.
     pub(crate) clock: Arc<Clock>,
-    /// By the module's place in its group.
+    memory: Arc<Memory>,
+    /// By the module's index in its group.
     pub(crate) hooks: RefCell<Vec<HookFunctions<'js>>>,
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
     pending: RefCell<ById<Pending<'js>>>,
-    /// What rejects the promises of operations that ended with their invocation.
+    /// Functions that reject the promises of operations whose invocation has ended.
     orphans: RefCell<Vec<Function<'js>>>,
     pub(crate) current: RefCell<Option<Arc<Call>>>,
-    /// The contexts of hooks that run, by the number of the invocation.
+    /// The contexts of running hooks, by the id of the invocation.
     pub(crate) contexts: RefCell<Contexts<'js>>,
-    /// Invocations that JavaScript speaks of by their numbers.
+    /// Invocations that JavaScript refers to by id.
     calls: RefCell<ById<Known<'js>>>,
     pub(crate) outbox: RefCell<Vec<Started>>,
-    /// Rejections that nothing handled.
+    /// Unhandled rejections.
     pub(crate) unhandled: RefCell<Vec<Rejection<'js>>>,
+    /// Bytes of buffered bodies, and their lowest number since the last garbage collection for them.
+    pub(crate) buffered: Arc<AtomicUsize>,
+    pub(crate) collected: Cell<usize>,
+    /// Bytes in the windows of the decoders of uploads.
+    pub(crate) windows: Arc<AtomicUsize>,
     next: Cell<u64>,
-    /// The URL that was parsed last, and its text: the modules of a slot often fetch the same one.
+    /// The last parsed URL and its text, because the modules of a slot often fetch the same URL.
     url: RefCell<Option<(Box<str>, Url)>>,
 }
 
 impl<'js> Vm<'js> {
-    pub(crate) fn new(clock: Arc<Clock>) -> Self {
+    pub(super) fn new(clock: Arc<Clock>, memory: Arc<Memory>) -> Self {
         Self {
             clock,
+            memory,
             hooks: RefCell::default(),
             glue: RefCell::default(),
             pending: RefCell::default(),
@@ -213,27 +224,42 @@ impl<'js> Vm<'js> {
             calls: RefCell::default(),
             outbox: RefCell::default(),
             unhandled: RefCell::default(),
+            buffered: Arc::default(),
+            windows: Arc::default(),
+            collected: Cell::default(),
             next: Cell::default(),
             url: RefCell::default(),
         }
     }
 
-    /// The invocation that runs.
+    /// The current invocation.
     ///
     /// # Errors
-    /// Throws when there is none, as while a module is being loaded, or when it has ended.
+    /// There is none, such as while a module is loaded, or it has ended.
     pub(crate) fn call(&self, ctx: &Ctx<'js>, what: &str) -> Result<Arc<Call>> {
         match &*self.current.borrow() {
             Some(call) if !call.closed.load(Relaxed) => Ok(call.clone()),
             Some(_) => Err(throw_dom(ctx, "AbortError", "the request has ended")),
             None => Err(Exception::throw_type(
                 ctx,
-                &format!("{what} works within a request only, not while the module is loaded"),
+                &format!(
+                    "{what} is only possible during a request, not while the module is loaded"
+                ),
             )),
         }
     }
 
-    /// The absolute URL in a text.
+    /// Counts memory that an object holds outside the engine.
+    ///
+    /// # Errors
+    /// The memory limit is exceeded. The invocation ends as soon as the engine returns.
+    pub(crate) fn charge(&self, ctx: &Ctx<'js>, size: usize) -> Result<Charge> {
+        Charge::new(&self.memory, size).ok_or_else(|| {
+            Exception::throw_range(ctx, "the memory limit of the module is exceeded")
+        })
+    }
+
+    /// Parses an absolute URL.
     pub(crate) fn parse_url(&self, text: &str) -> std::result::Result<Url, url::ParseError> {
         if let Some((known, url)) = &*self.url.borrow()
             && **known == *text
@@ -247,8 +273,8 @@ impl<'js> Vm<'js> {
         Ok(url)
     }
 
-    /// Starts an operation for the invocation that runs, and gives its number and its promise. The call shows that
-    /// there is one.
+    /// Starts an operation for the current invocation, and returns its id and its promise. The argument `call` proves
+    /// that there is one.
     pub(crate) fn start(
         &self,
         ctx: &Ctx<'js>,
@@ -258,7 +284,7 @@ impl<'js> Vm<'js> {
         self.begin(ctx, None, false, None, Box::pin(work))
     }
 
-    /// The same for one that [`Self::cancel`] may end.
+    /// Like [`Self::start`], for an operation that [`Self::cancel`] can end.
     pub(crate) fn start_cancellable(
         &self,
         ctx: &Ctx<'js>,
@@ -268,8 +294,8 @@ impl<'js> Vm<'js> {
         self.abortable(ctx, None, false, work)
     }
 
-    /// The same for a timer, whose promise is forgotten when it ends before its time. An interval keeps the number
-    /// of its first one.
+    /// Like [`Self::start`], for a timer. If it ends early, its promise is dropped without being settled. An interval
+    /// keeps its first id.
     pub(crate) fn start_timer(
         &self,
         ctx: &Ctx<'js>,
@@ -302,7 +328,7 @@ impl<'js> Vm<'js> {
     ) -> Result<(u64, Promise<'js>)> {
         let (promise, resolve, reject) = Promise::new(ctx)?;
         let id = id.unwrap_or_else(|| {
-            // From 1: a timer's number is true.
+            // Ids start at 1, so that the id of a timer is truthy.
             self.next.set(self.next.get() + 1);
             self.next.get()
         });
@@ -317,7 +343,7 @@ impl<'js> Vm<'js> {
         Ok((id, promise))
     }
 
-    /// Ends an operation before its time; its promise is rejected with `reason`.
+    /// Ends an operation early and rejects its promise with `reason`.
     pub(crate) fn cancel(&self, id: u64, reason: Value<'js>) -> Result<()> {
         let Some(pending) = self.pending.borrow_mut().remove(&id) else {
             return Ok(());
@@ -328,7 +354,7 @@ impl<'js> Vm<'js> {
         pending.reject.call((reason,))
     }
 
-    /// Ends a timer; any other number is passed over.
+    /// Ends a timer. Ignores ids of other operations.
     pub(crate) fn drop_timer(&self, id: u64) {
         let mut pending = self.pending.borrow_mut();
         if pending.get(&id).is_some_and(|p| p.timer)
@@ -338,9 +364,9 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Settles the promise of an operation that has ended.
+    /// Settles the promise of a finished operation.
     pub(crate) fn complete(&self, ctx: &Ctx<'js>, id: u64, outcome: Outcome) -> Result<()> {
-        // Absent when it was cancelled.
+        // Missing if the operation was cancelled.
         let Some(pending) = self.pending.borrow_mut().remove(&id) else {
             return Ok(());
         };
@@ -348,8 +374,8 @@ impl<'js> Vm<'js> {
         settle(ctx, value, &pending.resolve, &pending.reject)
     }
 
-    /// Takes the operations of an ended invocation out of the table. The promises of timers are forgotten; those of
-    /// others are rejected by [`Self::settle_orphans`], since a module's globals may have them.
+    /// Removes the operations of an ended invocation. The promises of timers are dropped. [`Self::settle_orphans`]
+    /// rejects the others, because globals of a module may refer to them.
     pub(crate) fn abandon(&self, operations: &[u64]) {
         let mut pending = self.pending.borrow_mut();
         let gone = operations.iter().filter_map(|id| pending.remove(id));
@@ -357,30 +383,30 @@ impl<'js> Vm<'js> {
         self.orphans.borrow_mut().extend(gone);
     }
 
-    /// Whether there is something for [`Self::settle_orphans`].
+    /// Whether [`Self::settle_orphans`] has anything to do.
     pub(crate) fn has_orphans(&self) -> bool {
         !self.orphans.borrow().is_empty()
     }
 
-    /// Rejects what ended invocations still waited for. What that causes runs for the present invocation, and may
-    /// begin anew what has failed.
+    /// Rejects the remaining promises of ended invocations. The code that runs because of this belongs to the current
+    /// invocation, and may start new operations.
     pub(crate) fn settle_orphans(&self, ctx: &Ctx<'js>) -> Result<()> {
         for reject in self.orphans.take() {
-            let reason = "the request that began this has ended";
+            let reason = "the request that started this operation has ended";
             reject.call::<_, ()>((Fail::dom("AbortError", reason).value(ctx)?,))?;
         }
         Ok(())
     }
 
-    /// An invocation that is not `but` and can go on with what that one leaves: the newest, since it has the most
-    /// time left.
+    /// An invocation other than `but` that can continue its remaining work: the newest, because it has the most time
+    /// left.
     pub(crate) fn another(&self, but: u64) -> Option<Arc<Call>> {
         let calls = self.calls.borrow();
         let mut others = calls.iter().rev().filter(|(id, _)| **id != but);
         others.find_map(|(_, known)| known.call.upgrade().filter(|c| !c.closed.load(Relaxed)))
     }
 
-    /// Makes an invocation known by its number, for [`Self::settle`] and [`Self::background_ended`].
+    /// Registers an invocation by its id, for [`Self::settle`] and [`Self::background_ended`].
     pub(crate) fn register(&self, call: &Arc<Call>) {
         if !call.registered.swap(true, Relaxed) {
             let known = Known {
@@ -391,8 +417,8 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// How the hook of an invocation ended, if it has. Nobody speaks of the invocation after that, unless it works
-    /// in the background.
+    /// The result of an invocation's hook, if it has ended. The invocation is then removed, unless it has background
+    /// work.
     pub(crate) fn ended(&self, call: &Call) -> Option<Settled<'js>> {
         let mut calls = self.calls.borrow_mut();
         let settled = calls.get_mut(&call.id)?.settled.take()?;
@@ -403,13 +429,13 @@ impl<'js> Vm<'js> {
         Some(settled)
     }
 
-    /// Notes that work of an invocation goes on after its answer, until [`Self::background_ended`].
+    /// Records that an invocation has background work after its response, until [`Self::background_ended`].
     pub(crate) fn background_begins(&self, call: &Arc<Call>) {
         self.register(call);
         call.background.fetch_add(1, Relaxed);
     }
 
-    /// Notes how a watched promise settled. It may be another invocation than the one that runs.
+    /// Stores the result of a watched promise. It may belong to an invocation other than the current one.
     pub(crate) fn settle(&self, id: u64, settled: Settled<'js>) {
         let mut calls = self.calls.borrow_mut();
         let Some(known) = calls.get_mut(&id) else {
@@ -420,24 +446,24 @@ impl<'js> Vm<'js> {
             return;
         };
         call.settled.store(true, Relaxed);
-        // The one that runs looks for itself when it leaves the engine.
+        // The current invocation checks this itself when it leaves the engine.
         let current = self.current.borrow();
         if current.as_ref().is_none_or(|current| current.id != id) {
             call.waker.wake();
         }
     }
 
-    /// Notes that work in the background has ended.
+    /// Records that background work has ended.
     pub(crate) fn background_ended(&self, id: u64) -> Option<Arc<Call>> {
         let call = self.calls.borrow().get(&id)?.call.upgrade()?;
-        // A promise with a `then` of its own may say so more than once.
+        // A promise with its own `then` may report this more than once.
         let less = |count: u32| count.checked_sub(1);
         let _ = call.background.fetch_update(Relaxed, Relaxed, less);
         call.waker.wake();
         Some(call)
     }
 
-    /// The invocation has ended.
+    /// Removes an ended invocation.
     pub(crate) fn forget(&self, id: u64) {
         self.calls.borrow_mut().remove(&id);
         self.contexts.borrow_mut().remove(id);

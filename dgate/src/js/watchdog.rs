@@ -1,85 +1,96 @@
-//! The watchdog: one thread that looks at all engines and reports entries that last long, while they do. A native
-//! call that no interrupt reaches keeps its worker, and whatever waits there, until it ends by itself.
+//! The watchdog: a thread that checks the engines in use. It makes an engine whose time is over check its clock, and
+//! reports long entries while they last. A single native call cannot be interrupted.
+//!
+//! An entry registers its engine for [`ROUNDS`] checks, so idle engines cost nothing and an idle gateway sleeps.
 
 use super::clock::Clock;
+use super::raw::Trigger;
 use super::slot::Code;
-use parking_lot::Mutex;
-use std::sync::{Arc, Weak};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Entries above this are reported, once more whenever they have taken twice as long.
+/// Longer entries are reported, and again each time their duration has doubled.
 pub(super) const LONG: Duration = Duration::from_secs(1);
 
-/// How often the watchdog looks.
-const PERIOD: Duration = Duration::from_millis(250);
+/// Time between two checks.
+const PERIOD: Duration = Duration::from_millis(5);
+
+/// Number of checks after which the next entry registers its engine again.
+const ROUNDS: u64 = 4;
 
 struct Watched {
     clock: Weak<Clock>,
+    trigger: Weak<Trigger>,
     code: Arc<Code>,
-    /// The entry that was reported last, and when the next report of it is due.
-    reported: (u64, Duration),
+    rounds: u64,
+    /// The duration at which the entry is reported next.
+    report: Duration,
 }
 
-#[derive(Default)]
-struct Watch {
-    engines: Vec<Watched>,
-    /// There is a thread; it ends when there is no engine.
-    runs: bool,
-}
-
-static WATCH: Mutex<Watch> = Mutex::new(Watch {
-    engines: Vec::new(),
-    runs: false,
-});
-
-/// Watches an engine as long as its clock lives.
-pub(super) fn watch(clock: &Arc<Clock>, code: &Arc<Code>) {
-    let mut watch = WATCH.lock();
-    watch.engines.push(Watched {
-        clock: Arc::downgrade(clock),
-        code: code.clone(),
-        reported: (0, LONG),
-    });
-    if !watch.runs {
+/// Watches an engine that has just been entered.
+#[cold]
+pub(super) fn watch(clock: &Arc<Clock>, trigger: &Arc<Trigger>, code: &Arc<Code>) {
+    static NEW: OnceLock<Sender<Watched>> = OnceLock::new();
+    let new = NEW.get_or_init(|| {
+        let (send, new) = channel();
         let thread = std::thread::Builder::new().name("dgate-watchdog".to_owned());
-        watch.runs = thread.spawn(run).is_ok();
-    }
+        if let Err(error) = thread.spawn(move || run(&new)) {
+            tracing::error!(%error, "cannot start the watchdog of modules");
+        }
+        send
+    });
+    clock.set_watched(true);
+    // Without the thread, the engine still checks its clock every 10,000 steps.
+    let _ = new.send(Watched {
+        clock: Arc::downgrade(clock),
+        trigger: Arc::downgrade(trigger),
+        code: code.clone(),
+        rounds: 0,
+        report: LONG,
+    });
 }
 
-fn run() {
-    loop {
-        std::thread::sleep(PERIOD);
-        let mut watch = WATCH.lock();
-        watch.engines.retain_mut(Watched::look);
-        if watch.engines.is_empty() {
-            watch.runs = false;
-            return;
+fn run(new: &Receiver<Watched>) {
+    for first in new {
+        let mut engines = vec![first];
+        while !engines.is_empty() {
+            std::thread::sleep(PERIOD);
+            engines.extend(new.try_iter());
+            engines.retain_mut(Watched::look);
         }
     }
 }
 
 impl Watched {
-    /// False when the engine has gone.
+    /// Checks an engine. Returns whether to check it again.
     fn look(&mut self) -> bool {
         let Some(clock) = self.clock.upgrade() else {
             return false;
         };
-        let Some((begun, took, place)) = clock.running() else {
-            return true;
-        };
-        if self.reported.0 != begun {
-            self.reported = (begun, LONG);
+        self.rounds += 1;
+        if self.rounds == ROUNDS {
+            // One more check follows, for an entry that begins at this moment.
+            clock.set_watched(false);
         }
-        if took >= self.reported.1 {
-            self.reported.1 = took * 2;
+        let Some((took, place)) = clock.running() else {
+            return self.rounds <= ROUNDS;
+        };
+        if clock.is_due()
+            && let Some(trigger) = self.trigger.upgrade()
+        {
+            trigger.pull();
+        }
+        if took >= self.report {
+            self.report = took * 2;
             let module = self.code.places.get(place).or(self.code.test.as_ref());
             tracing::warn!(
                 namespace = &*self.code.namespace,
                 module = module.map(|name| name.trim_start_matches("./")),
                 seconds = took.as_secs_f64(),
-                "a module keeps its thread: nothing else runs there",
+                "a module blocks its thread and delays other work",
             );
         }
-        true
+        self.rounds <= ROUNDS || !clock.is_watched()
     }
 }

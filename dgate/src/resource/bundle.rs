@@ -1,18 +1,18 @@
-//! A bundle: resources by kind, kinds in plural, as files and `apply` hold them.
+//! Bundles: resources grouped by kind, as in configuration files and `apply`.
 
 use super::{Kind, Spec, check};
 use crate::config::{Diagnostic, Node, Value, join, validate_at};
 use serde_json::{Map, Value as Json, json};
 
-/// Resources of a bundle, each with the JSON pointer to it.
+/// The resources of a bundle, each with its JSON pointer.
 pub type Bundle = Vec<(Spec, String)>;
 
-/// Reads a bundle; all errors at once, with pointers from the bundle's root.
+/// Reads a bundle, and reports all errors with pointers from its root.
 ///
 /// # Errors
-/// Unknown kinds, lists that are none, everything that the schemas of the items find, and two items with one key.
+/// Unknown kinds, values that are not lists, items that do not match their schema, and duplicate keys.
 pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
-    // The outline: known kinds, each a list. Items are read below, by their own schemas.
+    // Checks only the outline: known kinds, each with a list. The items are validated below with their own schemas.
     let lists: Map<String, Json> = Kind::ALL
         .iter()
         .map(|k| (k.plural().to_owned(), json!({"type": ["array", "null"]})))
@@ -33,7 +33,10 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
                     if let Some(first) = seen.insert(spec.key(), pointer.clone()) {
                         errors.push(node.diagnose(
                             &pointer,
-                            format!("{} is in the bundle twice, first at {first}", spec.key()),
+                            format!(
+                                "{} appears twice in the bundle, first at {first}",
+                                spec.key()
+                            ),
                         ));
                     }
                     sound.push((kind, item, pointer.clone()));
@@ -46,7 +49,7 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     if errors.is_empty() {
         return Ok(bundle);
     }
-    // Nothing will be compiled, so what that would find in the others is found here.
+    // The bundle will not be compiled, so the errors that the compiler would find in valid items are collected here.
     for (kind, item, pointer) in sound {
         errors.extend(check::texts(kind, item, &pointer));
     }

@@ -1,5 +1,5 @@
-//! What is wrong with the texts of a resource and no schema can say: paths, hosts, conditions, methods, URLs. They are
-//! looked at in the tree, so that what is wrong with them is told with everything else that is.
+//! Validates the texts in a resource that a schema cannot check: paths, hosts, conditions, methods and URLs. The
+//! validation uses the parsed tree, so these errors are reported together with all others.
 
 use super::pattern::host::DomainPattern;
 use super::pattern::matcher::Matchers;
@@ -11,8 +11,8 @@ use dgate_core::upstream::Protocol;
 use http::Method;
 use std::fmt::Display;
 
-/// Everything that is wrong with the texts of a resource of this kind. What is no text where one belongs is for its
-/// schema to tell.
+/// All errors in the texts of a resource of this kind. Values that are not texts are skipped, because the schema
+/// reports them.
 pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
     let mut check = Check {
         kind,
@@ -36,10 +36,10 @@ pub(super) fn texts(kind: Kind, node: &Node, prefix: &str) -> Vec<Diagnostic> {
     check.found
 }
 
-/// Reads a method as it is written in resources.
+/// Parses a method of a resource.
 ///
 /// # Errors
-/// What is wrong with it, as a sentence.
+/// The method is invalid. The text is a message.
 pub(crate) fn method(text: &str) -> Result<Method, String> {
     match text.parse::<Method>() {
         Ok(_) if text.chars().any(|c| c.is_ascii_lowercase()) => {
@@ -49,27 +49,27 @@ pub(crate) fn method(text: &str) -> Result<Method, String> {
             ))
         }
         Ok(method) => Ok(method),
-        Err(_) => Err(format!("`{text}` is no HTTP method")),
+        Err(_) => Err(format!("`{text}` is not an HTTP method")),
     }
 }
 
-/// Why a protocol does not go with URLs.
+/// Why a protocol does not match the URLs.
 pub(crate) fn protocol<'a>(
     protocol: Protocol,
     mut urls: impl Iterator<Item = &'a str>,
 ) -> Option<&'static str> {
-    let (scheme, detail) = match protocol {
-        Protocol::Http2 => (
-            "http://",
-            "`http2` is HTTP/2 over TLS, and needs https:// URLs: without TLS it is `h2c`",
-        ),
-        Protocol::H2c => (
-            "https://",
-            "`h2c` is HTTP/2 without TLS, and needs http:// URLs: over TLS it is `http2`",
-        ),
-        _ => return None,
-    };
-    urls.any(|url| url.starts_with(scheme)).then_some(detail)
+    urls.find_map(|url| match (protocol, url.split_once("://")?.0) {
+        (Protocol::Http2, "http" | "h2c") => {
+            Some("`http2` is HTTP/2 over TLS and needs https:// URLs: use `h2c` without TLS")
+        }
+        (Protocol::H2c, "https") => {
+            Some("`h2c` is HTTP/2 without TLS and needs http:// URLs: use `http2` with TLS")
+        }
+        (Protocol::Http1, "h2c") => {
+            Some("h2c:// URLs use HTTP/2: remove `protocol: http1`, or use http:// URLs")
+        }
+        _ => None,
+    })
 }
 
 struct Check<'a> {
@@ -95,7 +95,7 @@ impl<'a> Check<'a> {
         });
     }
 
-    /// Reads each text of a list.
+    /// Checks each text of a list.
     fn each<E: Display>(&mut self, list: &str, wrong: impl Fn(&str) -> Option<E>) {
         for (at, item) in self.items(list).iter().enumerate() {
             if let Some(error) = item.as_str().and_then(&wrong) {

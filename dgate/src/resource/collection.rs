@@ -1,5 +1,6 @@
-//! A collection: a named set of documents of a namespace, and what they look like.
+//! A collection: a named set of documents in a namespace, with their schema.
 
+use super::declared::Declared;
 use super::{default_namespace, is_default, wrong_field};
 use crate::config::{Diagnostic, NAME, Node};
 use dgate_core::units::Duration;
@@ -9,10 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-/// The times of documents are kept to the millisecond.
+/// The times of documents have a precision of one millisecond.
 const MIN_TTL: std::time::Duration = std::time::Duration::from_millis(1);
 
-/// A set of documents, which modules reach as `collection(name)` of `dgate/state`.
+/// A set of documents, which modules use through `dgate/state`.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -24,54 +25,56 @@ pub struct Collection {
     /// Its name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// A JSON Schema that the `data` of every document must fit when it is written; drafts 4 to 2020-12 by its
-    /// `$schema`, 2020-12 without. It can refer to parts of itself only. What is stored already is not looked at
-    /// when the schema changes.
+    /// JSON Schema for the `data` of documents: drafts 4 to 2020-12 as `$schema` selects, by default 2020-12.
+    /// References must stay inside the schema. A changed schema applies to later writes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<Json>,
-    /// Whose modules may read it. Default `private`.
+    /// Which modules can read it: `private` for those of the namespace, `public` for all. Default `private`.
     #[serde(default)]
     pub visibility: Visibility,
-    /// How long a document lives after its last write, unless the write says otherwise: `1ms` or more. Left out: for
-    /// ever.
+    /// Time after the last write until a document expires, at least `1ms`. A write can set its own. By default,
+    /// documents do not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }
 
-/// Whose modules may read a collection.
+/// Which modules can read a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Visibility {
-    /// Those of its namespace, which may write it too.
+    /// Modules of its namespace, which can also write it.
     #[default]
     Private,
-    /// Those of every namespace.
+    /// Modules of all namespaces.
     Public,
 }
 
 impl Collection {
-    /// What its schema checks; `None` without a schema. Takes as long as the schema is large: keep it.
+    /// Compiles the schema. `None` without a schema. Compilation takes time in proportion to the schema, so keep the
+    /// result.
     ///
     /// # Errors
-    /// What is wrong with the schema, as text.
+    /// The schema is invalid. The text is a message.
     pub fn validator(&self) -> Result<Option<Validator>, String> {
         let Some(schema) = &self.schema else {
             return Ok(None);
         };
         jsonschema::options()
-            // Linear in the text, whatever the pattern: look-around and back references are errors.
+            // This engine takes linear time for every pattern. It rejects look-around and back references.
             .with_pattern_options(PatternOptions::regex())
             .build(schema)
             .map(Some)
             .map_err(|error| {
                 let what = match error.kind() {
-                    // The library's text tells how to build it so that it fetches from other places.
+                    // The text of the library suggests a build option for external references, which users do not have.
                     ValidationErrorKind::Referencing(_) => {
-                        "a `$ref` leads to nothing in it, and it can refer to parts of itself only"
-                            .to_owned()
+                        "`$ref` must point to a part of the same schema".to_owned()
                     }
                     _ => error.to_string(),
                 };
@@ -85,11 +88,11 @@ impl Collection {
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut found = Vec::new();
         if let Err(error) = self.validator() {
-            let detail = format!("is no JSON Schema that can be used: {error}");
+            let detail = format!("is not a valid JSON Schema: {error}");
             found.push(wrong_field(node, prefix, "schema", detail));
         }
         if self.ttl.is_some_and(|ttl| ttl.get() < MIN_TTL) {
-            let detail = "is 1ms or more: leave it out for no end";
+            let detail = "must be at least 1ms: omit it if documents do not expire";
             found.push(wrong_field(node, prefix, "ttl", detail));
         }
         found

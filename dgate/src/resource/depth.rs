@@ -1,20 +1,20 @@
-//! How deep the free data of a resource nests: documents, metadata, schemas and plugin configurations. What is
-//! taken here can be read again from every export and backup.
+//! Limits the nesting of free-form data: documents, metadata, schemas and plugin configurations. Data within the limit
+//! can be read again from every export and backup.
 
 use super::{Document, Spec};
 use crate::config::{MAX_DATA_DEPTH, PluginUse};
 use serde_json::Value as Json;
 
 impl Document {
-    /// What is wrong with `data` if it nests too deep.
+    /// The error if `data` has too many levels.
     pub(crate) fn too_deep(&self) -> Option<String> {
         deep(&self.data).then(|| too_deep("data"))
     }
 }
 
 impl Spec {
-    /// The pointer of what nests deeper than [`MAX_DATA_DEPTH`], and what is wrong with it. Documents say so
-    /// themselves, wherever they come from.
+    /// The pointer and the error of data with more than [`MAX_DATA_DEPTH`] levels. Documents have their own check,
+    /// which also covers writes by modules.
     pub(crate) fn too_deep(&self) -> Option<(String, String)> {
         let in_plugins = |plugins: &[PluginUse]| {
             let at = plugins.iter().position(|usage| deep(&usage.config))?;
@@ -23,7 +23,7 @@ impl Spec {
         let pointer = match self {
             Self::Consumer(consumer) => {
                 let mut values = consumer.metadata.values();
-                // The map around them is a level, too.
+                // The map itself is the first level.
                 let found = values.any(|value| nests_deeper(value, MAX_DATA_DEPTH - 1));
                 found.then(|| "/metadata".to_owned())
             }
@@ -43,7 +43,6 @@ impl Spec {
     }
 }
 
-/// What is wrong with data that nests too deep.
 fn too_deep(what: &str) -> String {
     format!("{what} nests deeper than {MAX_DATA_DEPTH} levels")
 }
@@ -52,7 +51,7 @@ fn deep(json: &Json) -> bool {
     nests_deeper(json, MAX_DATA_DEPTH)
 }
 
-/// Whether a value has more levels, itself included. Looks no deeper than that.
+/// Whether a value has more levels than this, including itself. Stops at that level.
 fn nests_deeper(json: &Json, levels: usize) -> bool {
     let Some(below) = levels.checked_sub(1) else {
         return true;
@@ -70,7 +69,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn levels_are_counted_with_the_innermost_value() {
+    fn counts_the_innermost_value_as_a_level() {
         for (value, levels) in [
             (json!(1), 1),
             (json!([]), 1),

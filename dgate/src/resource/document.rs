@@ -1,4 +1,4 @@
-//! A document: a JSON value in a collection. Documents are kept in the store, not in a [`State`](super::State).
+//! A document: a JSON value in a collection. Documents are in the store, not in a [`State`](super::State).
 
 use super::{default_namespace, wrong_field};
 use crate::config::{Diagnostic, NAME, Node};
@@ -8,27 +8,27 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 use time::OffsetDateTime;
 
-/// The longest id, in bytes.
+/// Maximum length of an id in bytes.
 pub const MAX_ID: usize = 256;
 
-/// A JSON value under an id, which modules read and write through `dgate/state`.
+/// A JSON value with an id, which modules use through `dgate/state`.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Document {
-    /// The namespace of its collection. Default: `default`.
+    /// Namespace of its collection. Default: `default`.
     #[serde(default = "default_namespace")]
     #[schemars(regex(pattern = NAME))]
     pub namespace: String,
     /// Its collection.
     #[schemars(regex(pattern = NAME))]
     pub collection: String,
-    /// Any text of 1 to 256 bytes without control characters.
+    /// Its id: 1 to 256 bytes without control characters.
     #[schemars(length(min = 1, max = 256))]
     pub id: String,
-    /// Any JSON that fits the schema of its collection.
+    /// Its data, which must match the schema of the collection.
     pub data: Json,
-    /// When it goes by itself. Left out of a write, the `ttl` of its collection counts from then on.
+    /// Time at which it expires. By default, the `ttl` of its collection after the write.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -40,7 +40,7 @@ pub struct Document {
 }
 
 impl Document {
-    /// A document that lives as long as its collection says.
+    /// A document that expires after the `ttl` of its collection.
     pub fn new(
         namespace: impl Into<String>,
         collection: impl Into<String>,
@@ -70,12 +70,12 @@ fn utc<'de, D: Deserializer<'de>>(input: D) -> Result<Option<OffsetDateTime>, D:
         .transpose()
 }
 
-/// What is wrong with an id.
+/// The error in an id.
 pub(crate) fn id_problem(id: &str) -> Option<String> {
     if !(1..=MAX_ID).contains(&id.len()) {
         let length = id.len();
-        return Some(format!("is 1 to {MAX_ID} bytes long, found {length}"));
+        return Some(format!("must have 1 to {MAX_ID} bytes, found {length}"));
     }
     id.contains(char::is_control)
-        .then(|| "holds a control character".to_owned())
+        .then(|| "contains a control character".to_owned())
 }

@@ -1,58 +1,66 @@
-//! A domain: which hosts belong to a namespace, and how clients reach them over TLS.
+//! A domain: assigns hosts to a namespace, and has their TLS settings.
 
+use super::declared::Declared;
 use super::{default_namespace, is_default};
 use crate::config::NAME;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Host names whose requests go to a namespace. A host that no domain takes goes to namespace `default`.
+/// Assigns host names to a namespace. Requests for other hosts go to the namespace `default`.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Domain {
-    /// The namespace that gets the requests. Default: `default`.
+    /// Namespace that gets the requests. Default: `default`.
     #[serde(default = "default_namespace")]
     #[schemars(regex(pattern = NAME))]
     pub namespace: String,
     /// Its name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// `api.example.com`, `*.example.com`, `api.*`, `*shop*`, `*`, or `/regex/`. Case and port do not matter.
+    /// Host patterns: `api.example.com`, `*.example.com`, `api.*`, `*shop*`, `*` or `/regex/`. Case and port are
+    /// ignored.
     #[schemars(length(min = 1))]
     pub patterns: Vec<String>,
-    /// The highest wins; then exact before wildcard before regex, then the longest pattern. Default 0.
+    /// If several domains match, the highest priority wins. Then exact patterns come before wildcards and regular
+    /// expressions, and longer patterns before shorter ones. Default 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: i32,
-    /// PEM certificate with its chain, served to clients that ask for a host of this domain. In configuration files
-    /// `cert_file` may stand instead: the path of a file, relative to the configuration file.
+    /// Certificate with its chain in PEM, for clients that ask for a host of this domain. In configuration files,
+    /// `cert_file` can name a file instead, relative to the configuration file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cert: Option<String>,
-    /// PEM private key of `cert`; in configuration files also `key_file`. Never given out; left out of a change, the
-    /// one that is stored stays.
+    /// Private key of `cert` in PEM; in configuration files also `key_file`. It cannot be read back, and a change
+    /// without it keeps the stored one.
     #[serde(default, skip_serializing)]
     #[schemars(extend("writeOnly" = true))]
     pub key: Option<String>,
     /// Asks clients for a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtls: Option<Mtls>,
-    /// Answers plain HTTP with 308 to the same address over `https`.
+    /// Redirects plain HTTP to the same URL under `https`, with 308.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redirect_https: bool,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }
 
-/// Which certificates of clients are taken.
+/// Client certificates.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mtls {
-    /// PEM certificates of the authorities that sign those of clients.
+    /// Certificates of the authorities that sign client certificates, in PEM.
     pub ca_cert: String,
-    /// Refuses clients without a certificate, and plain HTTP. Otherwise one that is shown is verified all the same.
+    /// Rejects clients without a certificate, and plain HTTP. If it is off, a certificate is optional, but still
+    /// verified.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    #[schemars(extend("default" = true))]
     pub required: bool,
 }
 
@@ -85,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_is_neither_written_nor_shown() {
+    fn hides_the_private_key() {
         let json = serde_json::json!({"name": "d", "patterns": ["a.test"], "cert": "C", "key": "hush",
             "mtls": {"ca_cert": "A"}});
         let domain: Domain = serde_json::from_value(json).unwrap();

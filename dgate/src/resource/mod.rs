@@ -1,12 +1,14 @@
-//! What is declared: floor 5. One struct a kind, with its JSON Schema; the field docs are the user's manual.
+//! The resource types. Floor 5. Each kind has a struct with a JSON Schema. The comments on its fields appear in the
+//! manual.
 //!
-//! A resource is addressed by a [`Key`], read by [`Spec::read`] from any format, and checked as part of a
-//! whole state by `snapshot::compile`: here is nothing that needs another resource.
+//! A [`Key`] identifies a resource, and [`Spec::read`] reads one from any format. Checks that involve other resources
+//! are in `snapshot::compile`.
 
 mod bundle;
 mod check;
 mod collection;
 mod consumer;
+mod declared;
 mod depth;
 mod document;
 mod domain;
@@ -14,6 +16,7 @@ mod module;
 mod namespace;
 mod net;
 pub mod pattern;
+pub(crate) mod rollout;
 mod route;
 mod secret;
 mod sensitive;
@@ -34,46 +37,46 @@ pub use net::{NetPermission, NetPermissionError};
 pub use route::Route;
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, Service};
-pub(crate) use state::rfc3339;
 pub use state::{DigestKey, State, Stored};
+pub(crate) use state::{FileDigest, rfc3339};
 
 use crate::config::{Diagnostic, Key as NodeKey, Node, Span, Value, join, schema_of, typed_at};
 use serde_json::Value as Json;
 use std::fmt;
 use std::sync::Arc;
 
-/// Fields that the gateway writes: taken and ignored on input, so that what was read can be written back.
+/// Read-only fields. They are ignored in input, so that a response can be sent back.
 pub const READ_ONLY: [&str; 4] = ["revision", "created_at", "updated_at", "warnings"];
 
-/// The same of documents only: in other kinds `version` would be a misspelt field.
+/// A further read-only field of documents. In other kinds, `version` is an unknown field.
 const READ_ONLY_DOCUMENT: &str = "version";
 
-/// The kinds of resources, in the order in which references point back.
+/// The kinds of resources. References point to earlier kinds, except that namespaces can use secrets.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// Holds all other kinds.
+    /// Contains resources of all other kinds.
     Namespace,
-    /// A text that is never given out.
+    /// A text that cannot be read back.
     Secret,
     /// A set of documents.
     Collection,
-    /// Who sends requests.
+    /// A client of the gateway.
     Consumer,
-    /// Host names of a namespace.
+    /// The host names of a namespace.
     Domain,
     /// An upstream with its endpoints.
     Service,
     /// TypeScript or JavaScript with hooks.
     Module,
-    /// Paths, and what happens to their requests.
+    /// Paths, and how their requests are handled.
     Route,
     /// A JSON value in a collection.
     Document,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds, in order.
     pub const ALL: [Self; 9] = [
         Self::Namespace,
         Self::Secret,
@@ -86,7 +89,7 @@ impl Kind {
         Self::Document,
     ];
 
-    /// `service`: in paths of the Admin API.
+    /// The singular, for paths of the Admin API: `service`.
     pub fn singular(self) -> &'static str {
         match self {
             Self::Namespace => "namespace",
@@ -101,7 +104,7 @@ impl Kind {
         }
     }
 
-    /// `services`: in bundles.
+    /// The plural, for bundles: `services`.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Namespace => "namespaces",
@@ -116,7 +119,7 @@ impl Kind {
         }
     }
 
-    /// Reads the singular, plural or short form (`ns sec col con dom svc mod rt doc`).
+    /// Parses the singular, plural or short form (`ns sec col con dom svc mod rt doc`).
     pub fn parse(text: &str) -> Option<Self> {
         let short = |kind: &Self| match kind {
             Self::Namespace => "ns",
@@ -156,14 +159,14 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Names one resource.
+/// Identifies a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Its kind.
+    /// The kind.
     pub kind: Kind,
-    /// Its namespace; of a namespace, itself.
+    /// The namespace. For a namespace, its own name.
     pub namespace: String,
-    /// Its name; of a document, `collection/id`.
+    /// The name. For a document, `collection/id`.
     pub name: String,
 }
 
@@ -180,11 +183,11 @@ impl Key {
     pub fn namespace(name: &str) -> Self {
         Self::new(Kind::Namespace, name, name)
     }
-    /// What stands for `proxy.plugins` of the configuration file where a resource is named: it is none.
+    /// Stands for `proxy.plugins` of the configuration file where an error names a resource. It is not a resource.
     pub(crate) fn globals() -> Self {
         Self::new(Kind::Namespace, "", "proxy.plugins")
     }
-    /// Whether it stands for `proxy.plugins`.
+    /// Whether this is [`Self::globals`].
     pub(crate) fn is_globals(&self) -> bool {
         self.namespace.is_empty()
     }
@@ -192,7 +195,7 @@ impl Key {
     pub fn document(namespace: &str, collection: &str, id: &str) -> Self {
         Self::new(Kind::Document, namespace, format!("{collection}/{id}"))
     }
-    /// The collection and the id of a document; the whole name twice for other kinds.
+    /// The collection and the id of a document. For other kinds, the name twice.
     pub fn place(&self) -> (&str, &str) {
         self.name
             .split_once('/')
@@ -216,7 +219,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// One resource of any kind.
+/// A resource of any kind.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Spec {
@@ -241,11 +244,11 @@ pub enum Spec {
 }
 
 impl Spec {
-    /// Reads one resource. Pointers of errors start with `prefix`.
+    /// Reads a resource. Pointers in errors start with `prefix`.
     ///
     /// # Errors
-    /// What its schema finds; then also what is wrong with its texts, which otherwise is found when it is compiled,
-    /// together with everything that needs other resources.
+    /// The resource does not match its schema. The errors then include those in texts, such as paths. If the schema
+    /// matches, the compiler reports these together with the errors that involve other resources.
     pub fn read(kind: Kind, node: &Node, prefix: &str) -> Result<Self, Vec<Diagnostic>> {
         let mut errors = match Self::typed(kind, node, prefix) {
             Ok((spec, found)) if found.is_empty() => return Ok(spec),
@@ -255,16 +258,16 @@ impl Spec {
         Err(errors)
     }
 
-    /// Takes up a resource that was read before, perhaps by another release. What has become wrong with its texts is
-    /// found when it is compiled.
+    /// Reads a stored resource, which another release may have written. Errors in its texts are found when it is
+    /// compiled.
     ///
     /// # Errors
-    /// What its schema finds.
+    /// The resource does not match its schema.
     pub(crate) fn stored(kind: Kind, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         Self::typed(kind, node, "").map(|(spec, _)| spec)
     }
 
-    /// By its schema, with what its fields are found to be beyond that.
+    /// Reads a resource with its schema. Also returns the errors that a schema cannot express.
     fn typed(
         kind: Kind,
         node: &Node,
@@ -278,7 +281,7 @@ impl Spec {
                 name => !READ_ONLY.contains(&name),
             });
         }
-        Ok(match kind {
+        let (mut spec, errors) = match kind {
             Kind::Namespace => (Self::Namespace(typed_at(&node, prefix)?), Vec::new()),
             Kind::Domain => (Self::Domain(typed_at(&node, prefix)?), Vec::new()),
             Kind::Service => (Self::Service(typed_at(&node, prefix)?), Vec::new()),
@@ -308,13 +311,15 @@ impl Spec {
                 let errors = document.check(&node, prefix);
                 (Self::Document(document), errors)
             }
-        })
+        };
+        spec.remember_declared(&node);
+        Ok((spec, errors))
     }
 
-    /// Reads the resource that a key names: the body need not repeat the key, and must not contradict it.
+    /// Reads the resource for a key. The body may omit the fields of the key, but must not contradict them.
     ///
     /// # Errors
-    /// As for [`Self::read`], with pointers from the body's root.
+    /// As for [`Self::read`], with pointers from the root of the body.
     pub fn read_at(key: &Key, node: &Node) -> Result<Self, Vec<Diagnostic>> {
         let mut node = node.clone();
         let (collection, id) = key.place();
@@ -332,7 +337,7 @@ impl Spec {
             match node.get(field) {
                 Some(given) if given.as_str() != Some(wanted) => {
                     let detail = format!(
-                        "{field} says otherwise than the address, which names `{wanted}`: leave it out or make them agree"
+                        "{field} differs from `{wanted}` in the URL: correct it or leave it out"
                     );
                     errors.push(node.diagnose(&join("", field), detail));
                 }
@@ -367,7 +372,7 @@ impl Spec {
         }
     }
 
-    /// Its key.
+    /// The key.
     pub fn key(&self) -> Key {
         match self {
             Self::Namespace(n) => Key::namespace(&n.name),
@@ -382,23 +387,7 @@ impl Spec {
         }
     }
 
-    /// Its declared fields, defaults and sensitive ones left out.
-    pub fn to_json(&self) -> Json {
-        let json = match self {
-            Self::Namespace(n) => serde_json::to_value(n),
-            Self::Secret(s) => serde_json::to_value(s),
-            Self::Collection(c) => serde_json::to_value(c),
-            Self::Consumer(c) => serde_json::to_value(c),
-            Self::Domain(d) => serde_json::to_value(d),
-            Self::Service(s) => serde_json::to_value(s),
-            Self::Module(m) => serde_json::to_value(m),
-            Self::Route(r) => serde_json::to_value(r),
-            Self::Document(d) => serde_json::to_value(d),
-        };
-        json.expect("resources hold strings, numbers, lists and maps with string keys")
-    }
-
-    /// Its tags.
+    /// The tags.
     pub fn tags(&self) -> &[String] {
         match self {
             Self::Namespace(n) => &n.tags,
@@ -414,17 +403,17 @@ impl Spec {
     }
 }
 
-/// Serde's `skip_serializing_if` for fields that have their default.
+/// For `skip_serializing_if`: whether a field has its default.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The namespace of an item that names none.
+/// The default for the field `namespace`.
 pub(crate) fn default_namespace() -> String {
     "default".to_owned()
 }
 
-/// An error about a field of what `prefix` points to; `node` is what was read from there.
+/// An error in a field. `node` is the input of the resource, and `prefix` the pointer to it.
 fn wrong_field(node: &Node, prefix: &str, field: &str, detail: impl Into<String>) -> Diagnostic {
     let pointer = join("", field);
     let detail = format!("{field} {}", detail.into());

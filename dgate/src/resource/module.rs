@@ -1,16 +1,17 @@
-//! A module: TypeScript or JavaScript whose exports are hooks.
+//! A module: TypeScript or JavaScript that exports hooks.
 
+use super::declared::Declared;
 use super::{NetPermission, default_namespace, is_default};
 use crate::config::{Diagnostic, NAME, Node, join};
 use dgate_core::units::{Duration, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The largest source. What is larger is generated, and wants to be split or to live in a collection.
+/// Maximum size of a source. Larger sources are usually generated. Their data belongs into a collection.
 pub const MAX_SOURCE: Size = Size::mib(1);
 
-/// A TypeScript or JavaScript module. What it exports under the names of the five hooks runs on the routes that
-/// list it; modules of the same namespace can import it as `./name`.
+/// A TypeScript or JavaScript module. Its hooks run on the routes that list it, and modules of the same namespace can
+/// import it as `./name`.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -19,30 +20,33 @@ pub struct Module {
     #[serde(default = "default_namespace")]
     #[schemars(regex(pattern = NAME))]
     pub namespace: String,
-    /// Its name: what routes list, and what other modules import as `./name`.
+    /// Its name, for routes and for imports as `./name`.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The language of the source. Default `typescript`.
+    /// Language of the source. Default `typescript`.
     #[serde(rename = "type", default, skip_serializing_if = "is_default")]
     pub language: Language,
-    /// The text of the module, at most 1MiB. In configuration files `source_file` may stand instead: the path of a
-    /// file, relative to the configuration file.
+    /// Source code, at most 1MiB. In configuration files, `source_file` can name a file instead, relative to the
+    /// configuration file.
     pub source: String,
-    /// What one invocation may use; passing a limit ends it with the error `module_limit`.
+    /// Limits for each call of a hook. Above a limit, the call fails with `module_limit`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub limits: ModuleLimits,
-    /// What the module may reach.
+    /// What the module can access.
     #[serde(default, skip_serializing_if = "is_default")]
     pub permissions: Permissions,
-    /// What it shares with others. Default `shared`.
+    /// What it shares with other requests. Default `shared`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub isolation: Isolation,
-    /// What an error in one of its hooks does to the request. Default `fail`.
+    /// Effect of an error in a hook: `fail` ends the request, `continue` ignores the hook. Default `fail`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_error: OnError,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }
 
 /// The language of a module's source.
@@ -59,64 +63,65 @@ pub enum Language {
     JavaScript,
 }
 
-/// What one invocation of a module may use.
+/// Limits for each call of a hook.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ModuleLimits {
-    /// Time in which JavaScript runs, added up over awaits: `1ms` to `1m`. Default 50ms.
+    /// CPU time of JavaScript, without waiting: `1ms` to `1m`. Default 50ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Duration>,
-    /// Time from the start of a hook to its end, waiting included, and for work that goes on after the response:
-    /// `1ms` to `1h`. Default 30s.
+    /// Total time of a call, including waiting and work after the response: `1ms` to `1h`. Default 30s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wall: Option<Duration>,
-    /// Memory of the runtime that the invocation is in: `4MiB` to `2GiB`. Default 64MiB.
+    /// Memory of the JavaScript engine: `4MiB` to `2GiB`. Default 64MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Size>,
-    /// Calls of `fetch`, redirects included; 0 allows none. Default 50.
+    /// Number of `fetch` calls. Redirects do not count. 0 allows no calls. Default 50.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub fetches: Option<u32>,
 }
 
 impl ModuleLimits {
-    /// The limit of time in which JavaScript runs.
+    /// The limit on CPU time.
     pub fn cpu(&self) -> std::time::Duration {
-        // Enough for parsing a megabyte of JSON, short enough that a loop is no outage of its worker.
+        // Long enough to parse a megabyte of JSON, and short enough that an endless loop does not block its worker for
+        // long.
         self.cpu.unwrap_or(Duration::from_millis(50)).into()
     }
 
-    /// The limit of time from the start of a hook to its end.
+    /// The limit on the total time of a hook.
     pub fn wall(&self) -> std::time::Duration {
-        // As long as the default of `timeouts.request`.
+        // The same as the default of `timeouts.request`.
         self.wall.unwrap_or(Duration::from_secs(30)).into()
     }
 
-    /// The limit of memory in bytes.
+    /// The limit on memory in bytes.
     pub fn memory(&self) -> usize {
         self.memory.unwrap_or(Size::mib(64)).as_usize()
     }
 
-    /// The limit of calls of `fetch`.
+    /// The limit on `fetch` calls.
     pub fn fetches(&self) -> u32 {
         self.fetches.unwrap_or(50)
     }
 }
 
-/// What a module may reach. A list that is left out has its default, an empty one allows nothing.
+/// What a module can access. A missing list has its default, and an empty one allows nothing.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Permissions {
-    /// Hosts that `fetch` and `fetchUpstream` may name: `host`, `host:port`, `*.host`, IPv6 addresses in brackets.
-    /// Left out: all public addresses; loopback, link-local and private ones always need an entry.
+    /// Hosts for `fetch` and `fetchUpstream`: `host`, `host:port`, `*.host`, IPv6 addresses in brackets. By default,
+    /// all public addresses. Loopback, link-local and private addresses always need an entry. `*.host` never matches
+    /// loopback and link-local addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub net: Option<Vec<String>>,
-    /// Collections by name. Left out: those of the module's namespace.
+    /// Names of collections. By default, those of the module's namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<Vec<String>>,
-    /// Secrets by name. Left out: none.
+    /// Names of secrets. By default, none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secrets: Option<Vec<String>>,
 }
@@ -126,16 +131,16 @@ pub struct Permissions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
-    /// Requests share globals and may interleave at `await`.
+    /// Requests share global variables, and can interleave at each `await`.
     #[default]
     Shared,
-    /// A fresh runtime for each request.
+    /// A new engine for each request.
     Request,
-    /// Threads of its own, for code that is not trusted with those of the gateway.
+    /// Separate threads, for code that is not trusted.
     Thread,
 }
 
-/// What an error in a hook does.
+/// Effect of an error in a hook.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -143,12 +148,12 @@ pub enum OnError {
     /// The request fails.
     #[default]
     Fail,
-    /// The request goes on as if the hook were not there.
+    /// The request continues as if the hook did not exist.
     Continue,
 }
 
 impl Module {
-    /// A module with this source, and defaults.
+    /// A module with this source and default settings.
     pub fn new(
         namespace: impl Into<String>,
         name: impl Into<String>,
@@ -165,10 +170,11 @@ impl Module {
             isolation: Isolation::default(),
             on_error: OnError::default(),
             tags: Vec::new(),
+            declared: Declared::default(),
         }
     }
 
-    /// What its schema cannot say. `node` is what it was read from, `prefix` the pointer to it.
+    /// The errors that its schema cannot express. `node` is the input of the module, and `prefix` the pointer to it.
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
         let mut wrong = |path: &[&str], detail: String| {
@@ -190,7 +196,7 @@ impl Module {
             if let Some(limit) = limit
                 && !(Duration::from_millis(1)..=longest).contains(&limit)
             {
-                let detail = format!("{name} is between 1ms and {longest}, found {limit}");
+                let detail = format!("{name} must be between 1ms and {longest}, found {limit}");
                 wrong(&["limits", name], detail);
             }
         }
@@ -198,7 +204,7 @@ impl Module {
         if let Some(memory) = self.limits.memory
             && !(least..=most).contains(&memory)
         {
-            let detail = format!("memory is between {least} and {most}, found {memory}");
+            let detail = format!("memory must be between {least} and {most}, found {memory}");
             wrong(&["limits", "memory"], detail);
         }
         for (at, entry) in self.permissions.net.iter().flatten().enumerate() {
@@ -210,7 +216,7 @@ impl Module {
     }
 }
 
-/// The sentence on a source above [`MAX_SOURCE`].
+/// The error for a source above [`MAX_SOURCE`].
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the source has {0} bytes, more than {MAX_SOURCE}: split it into modules that import each other"

@@ -1,11 +1,12 @@
-//! A namespace: references never leave it.
+//! A namespace: contains resources that can only refer to each other.
 
+use super::declared::Declared;
 use super::is_default;
 use crate::config::{NAME, PluginUse};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A namespace holds domains, services and routes that know only each other.
+/// Contains services, routes and other resources, which can only refer to each other.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -13,10 +14,13 @@ pub struct Namespace {
     /// Its name: lower-case letters, digits, `.`, `_` and `-`.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
-    /// Plugins on every route of the namespace, before those of services and routes.
+    /// Plugins for every route of the namespace, before those of services and routes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }

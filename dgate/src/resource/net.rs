@@ -1,4 +1,4 @@
-//! The entries of `permissions.net`: which hosts a module may reach, and on which ports.
+//! The entries of `permissions.net`: the hosts and ports that a module can access.
 //!
 //! ```
 //! use dgate::resource::NetPermission;
@@ -11,7 +11,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-/// One entry: `host`, `host:port`, `*.host`, `[::1]:port`. Without a port it holds for every port.
+/// An entry: `host`, `host:port`, `*.host` or `[::1]:port`. Without a port it applies to all ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetPermission {
     host: Host,
@@ -20,23 +20,29 @@ pub struct NetPermission {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Host {
-    /// A name in lower case, without the dot at its end.
+    /// A name in lower case, without a trailing dot.
     Name(String),
-    /// Everything below a name, which is kept with its dot in front.
+    /// All names below a domain. The text starts with a dot.
     Below(String),
     Address(IpAddr),
 }
 
-/// Why a text is no entry.
+/// The entry is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is no network permission: write `host`, `host:port` or `*.host`, with IPv6 addresses in brackets, \
+    "invalid network permission `{0}`: write `host`, `host:port` or `*.host`, with IPv6 addresses in brackets, \
      without a scheme or path"
 )]
 pub struct NetPermissionError(String);
 
 impl NetPermission {
-    /// Whether it allows a connection to `host`, as it stands in a URL (IPv6 with or without brackets), and `port`.
+    /// Whether the entry is a wildcard. Wildcards never match names that resolve to loopback or link-local addresses,
+    /// which need an entry of their own.
+    pub fn is_wildcard(&self) -> bool {
+        matches!(self.host, Host::Below(_))
+    }
+
+    /// Whether the entry allows a connection to this host and port. IPv6 addresses may have brackets, as in URLs.
     pub fn allows(&self, host: &str, port: u16) -> bool {
         if self.port.is_some_and(|own| own != port) {
             return false;
@@ -48,7 +54,7 @@ impl NetPermission {
             .unwrap_or(host);
         match &self.host {
             Host::Name(name) => host.eq_ignore_ascii_case(name),
-            // What the wildcard stands for is not empty.
+            // The wildcard must match at least one character.
             Host::Below(end) => {
                 host.len() > end.len()
                     && host
@@ -97,7 +103,7 @@ impl FromStr for NetPermission {
     }
 }
 
-/// A name, a name below which everything is allowed, or an IPv4 address.
+/// Parses a name, a wildcard or an IPv4 address.
 fn host_of(text: &str) -> Option<Host> {
     let (wildcard, name) = match text.strip_prefix("*.") {
         Some(rest) => (true, rest),
@@ -128,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_allow_what_they_name() {
+    fn matches_hosts_and_ports() {
         for (entry, host, port, allowed) in [
             ("api.example.com", "API.example.com", 443, true),
             ("api.example.com", "api.example.com.", 80, true),
@@ -152,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_is_refused() {
+    fn rejects_invalid_entries() {
         for text in [
             "",
             "*",

@@ -1,14 +1,15 @@
-//! A route: paths, conditions, and what happens to their requests.
+//! A route: path patterns and conditions, and how matching requests are handled.
 
+use super::declared::Declared;
 use super::{default_namespace, is_default};
 use crate::config::{NAME, PluginUse};
-use dgate_core::units::Size;
+use dgate_core::units::{Limit, Size};
 use dgate_core::upstream::TimeoutsConfig;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// Paths of a namespace and what answers them.
+/// Sends requests with certain paths to a service, a module or a plugin.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -20,43 +21,68 @@ pub struct Route {
     /// Its name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// `/users/{id}`, `/{month}-{year}`, `/files/{*path}`, `/*` (one segment), `/api/**` (the prefix and all below).
+    /// Path patterns: `/users/{id}`, `/{month}-{year}`, `/files/{*path}`, `/*` (one segment), `/api/**` (the prefix and
+    /// everything below).
     #[schemars(length(min = 1))]
     pub paths: Vec<String>,
-    /// Methods that are taken. Default: all.
+    /// Accepted methods. Default: all.
     #[serde(default, skip_serializing_if = "is_default")]
     pub methods: Vec<String>,
-    /// Headers that must be there: an exact value or `/regex/`.
+    /// Required headers: an exact value or `/regex/`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
-    /// Query parameters that must be there: an exact value or `/regex/`.
+    /// Required query parameters: an exact value or `/regex/`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub query: BTreeMap<String, String>,
-    /// A higher one wins over all precedence of paths. Default 0.
+    /// The route with the highest priority wins, whatever the paths are. Default 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub priority: i32,
-    /// The service of the same namespace that answers.
+    /// Service of the same namespace that gets the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// Modules of the same namespace, outermost first: they wrap each other like layers, inside the plugins.
+    /// Modules of the same namespace, outermost first. They run inside the plugins.
     #[serde(default, skip_serializing_if = "is_default")]
     pub modules: Vec<String>,
     /// Plugins of this route, after those of namespace and service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
-    /// Takes the literal prefix, before the first parameter or wildcard, off the path that the upstream gets.
+    /// Removes the fixed part of the path, before the first parameter or wildcard, from the path that the upstream
+    /// gets. The upstream finds it in `X-Forwarded-Prefix`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip_path: bool,
-    /// Sends the client's `Host`; overrides the service's field.
+    /// Sends the client's `Host`. Overrides the field of the service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preserve_host: Option<bool>,
-    /// Time limits over those of the service.
+    /// Timeouts that override those of the service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeouts: TimeoutsConfig,
-    /// Largest request body. Default: `proxy.limits.max_body`.
+    /// Maximum size of a request body. Default: `proxy.limits.max_body`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "read_limit", serialize_with = "write_limit")]
+    #[schemars(with = "Option<Limit<Size>>")]
     pub max_body: Option<Size>,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
+}
+
+impl Route {
+    /// The value of [`max_body`](Self::max_body) that is written as `none`.
+    pub const UNLIMITED_BODY: Size = Size::new(u64::MAX);
+}
+
+fn read_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Size>, D::Error> {
+    let limit = Option::<Limit<Size>>::deserialize(deserializer)?;
+    Ok(limit.map(|limit| limit.get().unwrap_or(Route::UNLIMITED_BODY)))
+}
+
+fn write_limit<S: Serializer>(size: &Option<Size>, serializer: S) -> Result<S::Ok, S::Error> {
+    let limit = size.map(|size| match size {
+        Route::UNLIMITED_BODY => Limit::None,
+        size => Limit::Of(size),
+    });
+    limit.serialize(serializer)
 }

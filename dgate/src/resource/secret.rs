@@ -1,16 +1,17 @@
-//! A secret: a text that plugins, services and modules use and nobody gets to see.
+//! A secret: a text that plugins, services and modules can use, but nobody can read back.
 
+use super::declared::Declared;
 use super::{default_namespace, is_default, wrong_field};
 use crate::config::{Diagnostic, NAME, Node};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest secret, in bytes.
+/// Maximum size of a secret in bytes.
 pub const MAX_SECRET: usize = 64 * 1024;
 
-/// A text that modules get from `dgate/secrets`, and configs of plugins by `${secret:NAME}`. It is encrypted where
-/// it is stored, and no answer, export, difference or log ever holds it.
+/// A text that modules read with `dgate/secrets`, and plugins use as `${secret:NAME}`. It is encrypted on disk and
+/// cannot be read back.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -22,19 +23,22 @@ pub struct Secret {
     /// Its name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The text, 1 byte to 64KiB. Never given out; left out of a change, what is stored stays.
+    /// The text, 1 byte to 64KiB. It cannot be read back, and a change without it keeps the stored one.
     #[serde(default, skip_serializing)]
     #[schemars(extend("writeOnly" = true))]
     pub data: Option<String>,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }
 
 impl Secret {
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
         let detail = match self.data.as_ref().map(String::len) {
-            Some(0) => "is empty: leave it out to keep what is stored".to_owned(),
+            Some(0) => "is empty: leave it out to keep the stored value".to_owned(),
             Some(size) if size > MAX_SECRET => {
                 format!("has {size} bytes, more than {MAX_SECRET}")
             }

@@ -1,13 +1,13 @@
-//! Fields that never leave the gateway: where they stand in a resource, and how they get out of it and back in.
+//! Sensitive fields of resources, which are never returned.
 
 use super::{Domain, Secret, Service, Spec};
 use serde_json::Value as Json;
 
-/// A sensitive field of a resource: the JSON pointer to it, and its value as it would stand in JSON.
+/// The JSON pointer and the value of a sensitive field.
 pub(crate) type Sensitive = (&'static str, Json);
 
 impl Spec {
-    /// The sensitive fields that are set, in the order of their pointers.
+    /// The sensitive field, if it is set.
     pub(crate) fn sensitive(&self) -> Option<Sensitive> {
         let text = |text: &Option<String>| text.clone().map(Json::String);
         match self {
@@ -16,19 +16,31 @@ impl Spec {
             Self::Service(service) => {
                 Some(("/tls/client_key", text(&service.tls.as_ref()?.client_key)?))
             }
-            Self::Consumer(consumer) => {
-                let json = serde_json::to_value(consumer.credentials.as_ref()?);
-                Some(("/credentials", json.expect("credentials are texts")))
-            }
+            Self::Consumer(consumer) => Some(("/credentials", consumer.credentials_json(false)?)),
             _ => None,
         }
     }
 
-    /// The declared fields together with the sensitive ones: for a backup, which is sealed before it goes anywhere.
+    /// The declared fields and the sensitive one, as a backup contains them.
     #[cfg(feature = "admin")]
     pub(crate) fn to_json_with_sensitive(&self) -> Json {
+        self.joined(match self {
+            Self::Consumer(consumer) => {
+                let credentials = consumer.credentials_json(true);
+                credentials.map(|credentials| ("/credentials", credentials))
+            }
+            _ => self.sensitive(),
+        })
+    }
+
+    /// Everything that is stored of a resource, for the other nodes of a cluster.
+    pub(crate) fn to_whole_json(&self) -> Json {
+        self.joined(self.sensitive())
+    }
+
+    fn joined(&self, sensitive: Option<Sensitive>) -> Json {
         let mut json = self.to_json();
-        if let Some((pointer, value)) = self.sensitive()
+        if let Some((pointer, value)) = sensitive
             && let Some((above, last)) = pointer.rsplit_once('/')
             && let Some(Json::Object(fields)) = json.pointer_mut(above)
         {
@@ -37,7 +49,7 @@ impl Spec {
         json
     }
 
-    /// Takes over the sensitive fields that it leaves out: they are never given out, so they can't come back.
+    /// Keeps the stored sensitive field if the new version omits it, because clients cannot read and return it.
     pub(crate) fn keep_sensitive(&mut self, stored: &Self) {
         match (self, stored) {
             (Self::Secret(new), Self::Secret(old)) if new.data.is_none() => {
@@ -47,19 +59,39 @@ impl Spec {
                 new.key.clone_from(&old.key);
             }
             (Self::Consumer(new), Self::Consumer(old)) if new.credentials.is_none() => {
-                new.credentials.clone_from(&old.credentials);
+                new.keep_credentials(old);
             }
             (Self::Service(new), Self::Service(old)) => keep_client_key(new, old),
             _ => {}
         }
     }
 
-    /// What is missing when a sensitive field was left out and nothing is stored: its pointer, and a sentence.
+    /// Removes `credentials` of a consumer and `data` of a secret, so that the stored value is kept.
+    pub(crate) fn leave_out_credentials(&mut self) {
+        match self {
+            Self::Consumer(consumer) => consumer.credentials = None,
+            Self::Secret(secret) => secret.data = None,
+            _ => {}
+        }
+    }
+
+    /// Copies `credentials` of a consumer or `data` of a secret.
+    pub(crate) fn take_credentials(&mut self, from: &Self) {
+        match (self, from) {
+            (Self::Consumer(to), Self::Consumer(from)) => {
+                to.keep_credentials(from);
+            }
+            (Self::Secret(to), Self::Secret(from)) => to.data.clone_from(&from.data),
+            _ => {}
+        }
+    }
+
+    /// The pointer and error message for a required sensitive field that is neither set nor stored.
     pub(crate) fn lacks_sensitive(&self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Secret(secret) if secret.data.is_none() => Some((
                 "/data",
-                "data is missing, and none is stored that could be kept",
+                "data is missing, and there is no stored value to keep",
             )),
             _ => None,
         }

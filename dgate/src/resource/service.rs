@@ -1,14 +1,15 @@
-//! A service: an upstream, and how the gateway talks to it.
+//! A service: an upstream with its endpoints and settings.
 
+use super::declared::Declared;
 use super::{default_namespace, is_default};
 use crate::config::{NAME, PluginUse};
 use dgate_core::layer::{BreakerConfig, MaxInflightConfig, RetryConfig};
 pub use dgate_core::upstream::{Balancing, LoadBalancerConfig as LoadBalancer};
-use dgate_core::upstream::{HealthConfig, Protocol, TimeoutsConfig, TlsConfig};
+use dgate_core::upstream::{HeaderCase, HealthConfig, Protocol, TimeoutsConfig, TlsConfig};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An upstream with one endpoint or several.
+/// An upstream with one or more endpoints.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -20,49 +21,60 @@ pub struct Service {
     /// Its name.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Endpoints: `http://` or `https://`, each a URL or `{url, weight}`. A path in a URL is put before every
-    /// request's path. Without any it answers 503 `no_endpoint`, unless a module names the upstream (`fetchUpstream`).
+    /// Endpoints: `http://`, `https://` or `h2c://` URLs, or `{url, weight}`. A path in a URL is put before each request
+    /// path. Without endpoints, requests get 503 `no_endpoint`, unless a module selects the upstream with
+    /// `fetchUpstream`.
     pub urls: Vec<Endpoint>,
-    /// How requests are spread over the endpoints.
+    /// Load balancing over the endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub load_balancer: LoadBalancer,
-    /// Time limits.
+    /// Timeouts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeouts: TimeoutsConfig,
-    /// Retries; on with defaults when absent, `{attempts: 0}` turns them off.
+    /// Retries. On by default; `{attempts: 0}` turns them off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryConfig>,
-    /// A circuit breaker: stops asking what has been failing, for a while. Off when absent.
+    /// Circuit breaker: stops requests to failing endpoints for a while. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<BreakerConfig>,
-    /// Health checks of the endpoints. Off when absent.
+    /// Health checks of the endpoints. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthConfig>,
-    /// A bound on requests under way; over it 503 `overloaded`. Off when absent.
+    /// Limit on requests in flight; above it 503 `overloaded`. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_inflight: Option<MaxInflightConfig>,
     /// TLS for `https://` endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsConfig>,
-    /// `auto` (HTTP/1.1, or what ALPN agrees on over TLS), `http1`, `http2` (over TLS) or `h2c`. Upgrades, such as
-    /// WebSockets, pass with the first two.
+    /// `auto` (HTTP/1.1, or negotiated with TLS), `http1`, `http2` (with TLS) or `h2c`. WebSockets and other upgrades
+    /// need `auto` or `http1`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub protocol: Protocol,
-    /// Sends the client's `Host` instead of the endpoint's.
+    /// Sends the client's `Host` instead of the endpoint's. Most web applications need it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preserve_host: bool,
-    /// Adds no `Via` to responses.
+    /// Replaces the endpoint's own address in `Location`, `Content-Location` and `Refresh` with the one that the client
+    /// asked for. Default true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrite_location: Option<bool>,
+    /// Spelling of header names in HTTP/1 requests. `title` (`Content-Length`) is for old upstreams. Default `lower`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub header_case: HeaderCase,
+    /// Adds no `Via` to requests and responses. Requests get `CDN-Loop` instead, so that loops are detected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hide_dgate_headers: bool,
-    /// Sends no query string to the upstream.
+    /// Removes the query string from requests to the upstream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disable_query_params: bool,
-    /// Plugins on every route of this service.
+    /// Plugins for every route of this service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,
-    /// Free words for lists and modules.
+    /// Labels, for filters and modules.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
 }
 
 /// One endpoint.
@@ -81,7 +93,7 @@ pub enum Endpoint {
 pub struct WeightedEndpoint {
     /// The URL.
     pub url: String,
-    /// Its share, relative to the others'.
+    /// Its weight, relative to the other endpoints.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
 }
@@ -94,7 +106,7 @@ impl Endpoint {
             Self::Weighted(endpoint) => &endpoint.url,
         }
     }
-    /// The weight; 1 unless written.
+    /// The weight. Default: 1.
     pub fn weight(&self) -> u32 {
         match self {
             Self::Url(_) => 1,

@@ -1,7 +1,9 @@
-//! The configuration resources of one revision. Only `control` writes it.
+//! The configuration resources of one revision. Only `control` changes it.
 
+use super::rollout::Rollout;
 use super::{Key, Kind, Spec};
 use hmac::{Hmac, KeyInit, Mac};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -9,7 +11,10 @@ use std::fmt;
 use std::sync::Arc;
 use time::{OffsetDateTime, UtcOffset};
 
-/// What sensitive values are digested with for the state hash, so that nobody can try guesses against it.
+/// Number of ended rollouts that are kept.
+const ENDED_ROLLOUTS: usize = 200;
+
+/// The key for digests of sensitive values in the state hash. Without it, nobody can verify guesses against the hash.
 #[derive(Clone, Default)]
 pub struct DigestKey(pub(crate) [u8; 32]);
 
@@ -19,26 +24,40 @@ impl fmt::Debug for DigestKey {
     }
 }
 
-/// All configuration resources, by key. Cloning it clones pointers.
+/// All configuration resources by key. A clone shares the resources.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     revision: u64,
     resources: BTreeMap<Key, Arc<Stored>>,
+    rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     digest_key: DigestKey,
 }
 
-/// A resource with what the gateway notes about it.
+/// Digests of a resource as last declared in a configuration file, under the key of the state. They show whether the
+/// file has changed since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileDigest {
+    /// The digest of all other fields.
+    pub(crate) fields: String,
+    /// The digest of the `credentials` of a consumer or the `data` of a secret, if the file contains them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sensitive: Option<String>,
+}
+
+/// A resource with its metadata.
 #[derive(Clone, Debug)]
 pub struct Stored {
     /// The resource.
     pub spec: Spec,
-    /// The revision that last wrote it.
+    /// The revision that wrote it last.
     pub revision: u64,
     /// When it was first written.
     pub created_at: OffsetDateTime,
     /// When it was last written.
     pub updated_at: OffsetDateTime,
-    /// Its part of the state hash.
+    /// The digests from the configuration file, if it declares the resource.
+    pub(crate) file: Option<FileDigest>,
+    /// The canonical JSON for the state hash.
     canonical: Box<str>,
 }
 
@@ -58,6 +77,7 @@ impl Stored {
             name: name.to_owned(),
             tags: Vec::new(),
             plugins: Vec::new(),
+            declared: Default::default(),
         };
         let never = OffsetDateTime::UNIX_EPOCH;
         Self {
@@ -65,11 +85,12 @@ impl Stored {
             revision: 0,
             created_at: never,
             updated_at: never,
+            file: None,
             canonical: Box::default(),
         }
     }
 
-    /// The resource with its read-only fields, as the Admin API shows it.
+    /// The resource with its read-only fields, as in the Admin API.
     pub fn to_json(&self) -> Json {
         let mut json = self.spec.to_json();
         json["revision"] = self.revision.into();
@@ -79,7 +100,7 @@ impl Stored {
     }
 }
 
-/// RFC 3339 to the millisecond, as all timestamps are written: of one length, so that they sort as texts.
+/// Formats a time as RFC 3339 with milliseconds. All results have the same length, so they can be sorted as texts.
 pub(crate) fn rfc3339(time: OffsetDateTime) -> String {
     let time = time.to_offset(UtcOffset::UTC);
     let (year, month, day) = time.to_calendar_date();
@@ -89,7 +110,7 @@ pub(crate) fn rfc3339(time: OffsetDateTime) -> String {
 }
 
 impl State {
-    /// An empty one.
+    /// An empty state.
     pub(crate) fn new(digest_key: DigestKey) -> Self {
         Self {
             digest_key,
@@ -97,12 +118,18 @@ impl State {
         }
     }
 
-    /// The number of the last commit; 0 is the empty state.
+    /// Adds the initial resource of a new gateway: an empty namespace `default`. It has revision 0 until the first
+    /// commit. A write before that counts as its creation.
+    pub(crate) fn begin(&mut self, now: OffsetDateTime) {
+        self.insert(Stored::placeholder("default").spec, 0, now, now);
+    }
+
+    /// The number of the last commit, or 0 before the first change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// One resource.
+    /// Finds a resource.
     pub fn get(&self, key: &Key) -> Option<&Arc<Stored>> {
         self.resources.get(key)
     }
@@ -119,9 +146,47 @@ impl State {
         self.resources.iter()
     }
 
-    /// SHA-256 in hex over the canonical JSON (RFC 8785) of an array of all resources in key order: each its kind
-    /// and declared fields, and of a sensitive field only an HMAC-SHA-256 under a key that the state brings along.
-    /// Equal hashes mean equal configuration, on gateways that share that key or have no sensitive fields.
+    /// All rollouts by id.
+    pub(crate) fn rollouts(&self) -> &BTreeMap<u64, Arc<Rollout>> {
+        &self.rollouts
+    }
+
+    /// The running and paused rollouts.
+    pub(crate) fn active_rollouts(&self) -> impl Iterator<Item = &Arc<Rollout>> {
+        self.rollouts.values().filter(|rollout| rollout.is_active())
+    }
+
+    /// Writes a rollout. Above the limit, the oldest other one that has ended is removed.
+    pub(crate) fn put_rollout(&mut self, rollout: Rollout) {
+        let (all, id) = (Arc::make_mut(&mut self.rollouts), rollout.id);
+        all.insert(id, Arc::new(rollout));
+        let mut ended = all.values().filter(|r| !r.is_active()).map(|r| r.id);
+        if ended.clone().count() > ENDED_ROLLOUTS
+            && let Some(oldest) = ended.find(|other| *other != id)
+        {
+            all.remove(&oldest);
+        }
+    }
+
+    /// The resources that the routes of a candidate need: its namespace with the changes, and the secrets of global
+    /// plugins.
+    pub(crate) fn candidate(&self, rollout: &Rollout) -> Self {
+        let mut state = self.clone();
+        state.resources.retain(|key, _| match key.kind {
+            Kind::Domain => false,
+            Kind::Namespace | Kind::Secret if key.namespace == "default" => true,
+            _ => key.namespace == rollout.settings.namespace,
+        });
+        for spec in rollout.candidate.0.iter() {
+            let at = rollout.created_at;
+            state.insert(spec.clone(), rollout.base_revision + 1, at, at);
+        }
+        state
+    }
+
+    /// SHA-256 in hex over the canonical JSON (RFC 8785) of all resources in key order. Each has its kind and its
+    /// declared fields. Sensitive fields are replaced by an HMAC-SHA-256 under the digest key. Equal hashes mean equal
+    /// configurations on gateways with the same digest key, or without sensitive fields.
     pub fn hash(&self) -> String {
         let mut hash = Sha256::new();
         let mut before = "[";
@@ -134,19 +199,21 @@ impl State {
         hex(&hash.finalize())
     }
 
-    /// Puts a resource; false when it was just so already.
+    /// Writes a resource. Returns `false` if it is unchanged.
     pub(crate) fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
-        let created_at = match self.resources.get(&key) {
-            Some(known) if known.spec == spec => return false,
-            Some(known) => known.created_at,
-            None => now,
-        };
+        let known = self.resources.get(&key).filter(|s| s.revision > 0);
+        if known.is_some_and(|known| known.spec == spec) {
+            return false;
+        }
+        let created_at = known.map_or(now, |known| known.created_at);
+        let file = known.and_then(|known| known.file.clone());
         self.insert(spec, self.revision + 1, created_at, now);
+        self.set_file(&key, file);
         true
     }
 
-    /// Puts a resource as it was written before.
+    /// Inserts a resource with existing metadata.
     pub(crate) fn insert(
         &mut self,
         spec: Spec,
@@ -160,25 +227,51 @@ impl State {
             revision,
             created_at,
             updated_at,
+            file: None,
         };
         self.resources.insert(stored.spec.key(), Arc::new(stored));
+    }
+
+    /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
+    /// exist.
+    pub(crate) fn set_file(&mut self, key: &Key, file: Option<FileDigest>) -> bool {
+        match self.resources.get_mut(key) {
+            Some(stored) if stored.file != file => {
+                Arc::make_mut(stored).file = file;
+                true
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn delete(&mut self, key: &Key) -> bool {
         self.resources.remove(key).is_some()
     }
 
-    /// Makes this state the next revision.
-    pub(crate) fn seal(&mut self) {
+    /// Turns this state into the next revision.
+    pub(crate) fn seal(&mut self, now: OffsetDateTime) {
+        if self.revision == 0 {
+            // The initial resources get the first revision too.
+            let untouched = self
+                .resources
+                .values()
+                .filter(|stored| stored.revision == 0);
+            for spec in untouched
+                .map(|stored| stored.spec.clone())
+                .collect::<Vec<_>>()
+            {
+                self.insert(spec, 1, now, now);
+            }
+        }
         self.revision += 1;
     }
 
-    /// Gives a state that was read the number it had.
+    /// Sets the revision of a loaded state.
     pub(crate) fn set_revision(&mut self, revision: u64) {
         self.revision = revision;
     }
 
-    /// HMAC-SHA-256 in hex under the state's key.
+    /// The HMAC-SHA-256 of a text under the digest key, in hex.
     pub(crate) fn digest(&self, text: &str) -> String {
         let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
             .expect("HMAC takes keys of any length");

@@ -1,13 +1,17 @@
-//! A request on its way through the handler: what the connection is told of its beginning, its answer and its end.
+//! Passes an HTTP/1 request through the handler, and records its start, its response and its end for the connection.
 
 use super::conn::Handler;
+use super::events::{self, Events};
 use super::info::ConnInfo;
-use super::io::Phase;
-use super::streams::Asked;
+use super::rest::LITTLE;
 use super::upload::Upload;
 use bytes::Bytes;
+use dgate_core::Body;
 use dgate_core::reply::BodyRefused;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONNECTION};
+use http::{
+    HeaderValue, Method, Request, Response, StatusCode,
+    header::{CONNECTION, EXPECT},
+};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -18,7 +22,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// The handler as hyper's service.
+/// The handler as a hyper service.
 pub(super) struct Calls<H> {
     pub(super) handler: H,
     pub(super) info: Arc<ConnInfo>,
@@ -30,23 +34,37 @@ impl<H: Handler> Service<Request<Incoming>> for Calls<H> {
     type Future = Call<H::Future>;
 
     fn call(&self, req: Request<Incoming>) -> Self::Future {
-        self.info.state.call_begins(!req.body().is_end_stream());
-        // counted before the handler runs, so that a panic in it does not leave a stream open
-        let running = Running(self.info.clone());
+        let has_body = !req.body().is_end_stream();
+        // Counted before the handler runs, so that the request is also closed if the handler panics.
+        let running = Running::begin(&self.info, has_body);
         let connect = req.method() == Method::CONNECT;
-        let alone = req.version() < http::Version::HTTP_2 && !req.body().is_end_stream();
-        let conn = alone.then(|| self.info.state.clone());
-        let req = req.map(|body| Upload::new(body, conn));
+        let plain = events::suits_request(&req);
+        let expected = has_body && req.headers().contains_key(EXPECT);
+        let conn = has_body.then(|| self.info.state.clone());
+        if let Some(conn) = &conn {
+            let length = req.body().size_hint().upper();
+            conn.set_little(!expected && length.is_some_and(|length| length <= LITTLE));
+        }
+        let req = req.map(|body| Upload::new(body, conn, expected));
         Call {
             inner: self.handler.call(&self.info, req),
             running: Some(running),
             connect,
+            plain,
         }
     }
 }
 
-/// From the call to the end of the answer's body.
+/// Exists from the call until the end of the response body.
+#[derive(Debug)]
 pub(super) struct Running(Arc<ConnInfo>);
+
+impl Running {
+    pub(super) fn begin(info: &Arc<ConnInfo>, has_body: bool) -> Self {
+        info.state.call_begins(has_body);
+        Self(info.clone())
+    }
+}
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -55,16 +73,22 @@ impl Drop for Running {
 }
 
 pin_project! {
-    /// The handler's future, which tells the connection when its answer begins.
+    /// The handler's future. It records the start of the response for the connection.
     pub(super) struct Call<F> {
         #[pin]
         inner: F,
         running: Option<Running>,
         connect: bool,
+        // Whether the response may be sent as `Events`.
+        plain: bool,
     }
 }
 
-impl<B, F: Future<Output = Response<B>>> Future for Call<F> {
+impl<B, F> Future for Call<F>
+where
+    B: http_body::Body<Data = Bytes, Error = axum_core::Error> + Send + 'static,
+    F: Future<Output = Response<B>>,
+{
     type Output = Result<Response<Tracked<B>>, Infallible>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -75,46 +99,45 @@ impl<B, F: Future<Output = Response<B>>> Future for Call<F> {
             .take()
             .expect("a future is not polled after it was ready");
         let state = &running.0.state;
-        let shared = state.phase() == Phase::Http2;
-        if !shared {
-            let tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS
-                || (*this.connect && response.status().is_success());
-            // A body of which the rest is not read ends the connection, and the client should know: it would send the
-            // next request over it.
-            let unread = response.extensions().get::<BodyRefused>().is_some()
-                || state.leaves_body(response.status());
-            if (state.is_closing() || unread) && !tunnel {
-                response.headers_mut().insert(CONNECTION, CLOSE);
-            }
-            state.answer_begins(tunnel);
+        let tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS
+            || (*this.connect && response.status().is_success());
+        // If much of the body is unread, the connection closes. The client must know this, or it would send its next
+        // request.
+        let unread = response.extensions().get::<BodyRefused>().is_some()
+            || state.leaves_body(response.status());
+        if unread {
+            state.set_closing();
+        }
+        if state.is_closing() && !tunnel {
+            response.headers_mut().insert(CONNECTION, CLOSE);
+        }
+        state.answer_begins(tunnel);
+        if *this.plain && events::suits_response(&response) && state.has_read_body() {
+            let state = state.clone();
+            return Poll::Ready(Ok(response.map(|body| {
+                state.leave_events(Events::new(Body::new(body), running));
+                Tracked {
+                    body: None,
+                    failed: None,
+                }
+            })));
         }
         Poll::Ready(Ok(response.map(|body| Tracked {
-            body,
-            shared,
-            rest: Bytes::new(),
+            body: Some((body, running)),
             failed: None,
-            _running: running,
         })))
     }
 }
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
-/// The most that a stream of HTTP/2 gets at once. It asks for more when the client has taken that, which is how it is
-/// seen that the client reads.
-const PIECE: usize = 16 * 1024;
-
-/// The answer's body, whose end is the end of the exchange.
+/// The response body. Its end is the end of the exchange.
 pub(super) struct Tracked<B> {
-    body: B,
-    /// It is one of several on its connection, HTTP/2.
-    shared: bool,
-    /// Of a piece that was too long to be handed on at once.
-    rest: Bytes,
-    /// Why it ends before its end; told one turn late. hyper drops what it has not written yet when a body fails, so
-    /// an answer whose body fails at once would end without its head, as if the request had never been looked at.
+    /// `None` if the connection sends it as [`Events`]. hyper then sees a body that is never ready.
+    body: Option<(B, Running)>,
+    /// The error of the body, reported one poll later. When a body fails, hyper drops everything that it has not
+    /// written yet. Without the delay, the client would not even get the head of a response whose body fails at once.
     failed: Option<axum_core::Error>,
-    _running: Running,
 }
 
 impl<B> http_body::Body for Tracked<B>
@@ -132,58 +155,10 @@ where
         if let Some(failed) = self.failed.take() {
             return Poll::Ready(Some(Err(failed)));
         }
-        if !self.shared {
-            return self.poll_next(cx);
-        }
-        let mut bytes = std::mem::take(&mut self.rest);
-        if bytes.is_empty() {
-            let polled = self.poll_next(cx);
-            match polled.is_ready() {
-                true => Asked::Given.note(),
-                false => Asked::Awaited.note(),
-            }
-            match polled {
-                Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
-                    Ok(data) => bytes = data,
-                    Err(frame) => return Poll::Ready(Some(Ok(frame))),
-                },
-                polled => return polled,
-            }
-        } else {
-            Asked::Given.note();
-        }
-        if bytes.len() > PIECE {
-            self.rest = bytes.split_off(PIECE);
-        }
-        Poll::Ready(Some(Ok(Frame::data(bytes))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.failed.is_none() && self.rest.is_empty() && self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        let (inner, rest) = (self.body.size_hint(), self.rest.len() as u64);
-        let mut hint = SizeHint::new();
-        if let Some(upper) = inner.upper() {
-            hint.set_upper(upper + rest);
-        }
-        hint.set_lower(inner.lower() + rest);
-        hint
-    }
-}
-
-impl<B> Tracked<B>
-where
-    B: http_body::Body<Data = Bytes, Error = axum_core::Error> + Unpin,
-{
-    #[inline]
-    fn poll_next(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum_core::Error>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(cx);
-        match polled {
+        let Some((body, _)) = &mut self.body else {
+            return Poll::Pending;
+        };
+        match Pin::new(body).poll_frame(cx) {
             Poll::Ready(Some(Err(failed))) => {
                 self.failed = Some(failed);
                 cx.waker().wake_by_ref();
@@ -191,5 +166,19 @@ where
             }
             polled => polled,
         }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.failed.is_none()
+            && self
+                .body
+                .as_ref()
+                .is_some_and(|(body, _)| body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body
+            .as_ref()
+            .map_or_else(SizeHint::default, |(body, _)| body.size_hint())
     }
 }

@@ -1,16 +1,16 @@
-//! Graceful shutdown of connections, at no cost while nothing shuts down.
+//! Graceful shutdown of connections. It costs nothing during normal operation.
 //!
-//! Every connection and every tunnel holds a [`Guard`]: a slot with the waker of its task, written
-//! once. A poll looks at one atomic that changes twice in the life of the process; there is no
-//! channel and no future to poll per connection. [`Drain::start`] raises the level and wakes every
-//! slot, [`Drain::force`] does so again when `shutdown_timeout` is over.
+//! Every connection and every tunnel holds a [`Guard`], which is a slot with the waker of its task, written once. A
+//! poll reads one atomic that changes twice in the life of the process, so connections need no channel and no
+//! additional future. [`Drain::start`] raises the level and wakes every slot. [`Drain::force`] does so again when
+//! `shutdown_timeout` is over.
 //!
 //! ```ignore
 //! let drain = Drain::new();
 //! let guard = drain.guard();                 // one per connection
 //! drain.start();                             // SIGTERM
 //! if tokio::time::timeout(limit, drain.wait_idle()).await.is_err() {
-//!     drain.force();                         // what is left ends now
+//!     drain.force();                         // ends the rest
 //! }
 //! ```
 
@@ -26,27 +26,27 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// How far the shutdown has got.
+/// The progress of the shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {
-    /// Nothing shuts down.
+    /// Normal operation.
     Running = 0,
-    /// What is in flight finishes, nothing new begins.
+    /// Requests in flight finish, and new connections are refused.
     Draining = 1,
-    /// Time is up: everything ends at once.
+    /// The time is over. Everything ends at once.
     Forced = 2,
 }
 
-/// The switch that ends connections; clones share it.
+/// The switch that starts the shutdown. Clones share it.
 #[derive(Clone)]
 pub struct Drain {
     inner: Arc<Inner>,
 }
 
-/// One connection, tunnel or listener that a drain waits for and can wake.
+/// A connection, tunnel or listener that a shutdown waits for and can wake.
 ///
-/// It belongs to one task at a time: the last waker given to it is the one that is called.
+/// It belongs to one task at a time, because only the last registered waker is called.
 pub struct Guard {
     inner: Arc<Inner>,
     slot: u32,
@@ -58,7 +58,7 @@ struct Inner {
     table: Mutex<Table>,
 }
 
-/// One lock for counts, slots and waiters: it is taken twice per connection and not per request.
+/// One lock for the counts, slots and waiters. It is taken twice per connection, and never per request.
 #[derive(Default)]
 struct Table {
     slots: Vec<Slot>,
@@ -74,7 +74,7 @@ enum Slot {
 }
 
 impl Drain {
-    /// A switch that nobody has turned.
+    /// Creates a switch for normal operation.
     pub fn new() -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -84,49 +84,49 @@ impl Drain {
         }
     }
 
-    /// Registers a connection or tunnel: counted in [`Drain::open`], waited for.
+    /// Registers a connection or tunnel. [`Drain::open`] counts it, and the shutdown waits for it.
     pub fn guard(&self) -> Guard {
         self.register(true)
     }
 
-    /// Registers something that is no connection, such as a listener: waited for, not counted.
+    /// Registers something else, such as a listener. It is not counted, but the shutdown waits for it.
     pub fn hold(&self) -> Guard {
         self.register(false)
     }
 
-    /// Begins the drain and wakes everything registered. Does nothing the second time.
+    /// Starts the shutdown and wakes everything registered. Further calls have no effect.
     pub fn start(&self) {
         self.inner.raise(Level::Draining);
     }
 
-    /// Ends what is still open, without waiting for it.
+    /// Ends everything that is still open.
     pub fn force(&self) {
         self.inner.raise(Level::Forced);
     }
 
-    /// How far the shutdown has got.
+    /// The progress of the shutdown.
     pub fn level(&self) -> Level {
         self.inner.level()
     }
 
-    /// Whether a drain has begun.
+    /// Whether a shutdown has started.
     pub fn is_draining(&self) -> bool {
         self.level() != Level::Running
     }
 
-    /// Connections and tunnels open now.
+    /// Number of open connections and tunnels.
     pub fn open(&self) -> usize {
         self.inner.table.lock().connections
     }
 
-    /// Waits until a drain has begun.
+    /// Waits until a shutdown has started.
     pub fn draining(&self) -> impl Future<Output = ()> + Send + use<> {
         let hold = self.hold();
         async move { hold.draining().await }
     }
 
-    /// Waits until every guard and hold is gone. Ready at once when there is none, so call it after
-    /// [`Drain::start`], when no more of them are made.
+    /// Waits until every guard and hold is dropped. Ready at once if there are none, so call it after [`Drain::start`],
+    /// when no new ones are created.
     pub fn wait_idle(&self) -> impl Future<Output = ()> + Send + use<> {
         let inner = self.inner.clone();
         poll_fn(move |cx| {
@@ -167,13 +167,13 @@ impl fmt::Debug for Drain {
 }
 
 impl Guard {
-    /// How far the shutdown has got: one atomic load.
+    /// The progress of the shutdown. One atomic load.
     #[inline]
     pub fn level(&self) -> Level {
         self.inner.level()
     }
 
-    /// Has `waker` called at each change of the level from now on. Look at [`Guard::level`] after.
+    /// Registers a waker for changes of the level. Check [`Guard::level`] afterwards.
     pub fn watch(&self, waker: &Waker) {
         let mut table = self.inner.table.lock();
         if let Slot::Taken(place) = &mut table.slots[self.slot as usize]
@@ -183,12 +183,12 @@ impl Guard {
         }
     }
 
-    /// Waits until a drain has begun. Can be polled again when it was ready.
+    /// Waits until a shutdown has started. Can be polled again after it was ready.
     pub fn draining(&self) -> impl Future<Output = ()> + Send {
         self.reached(Level::Draining)
     }
 
-    /// Waits until the time of a drain is over. Can be polled again when it was ready.
+    /// Waits until the time of a shutdown is over. Can be polled again after it was ready.
     pub fn forced(&self) -> impl Future<Output = ()> + Send {
         self.reached(Level::Forced)
     }
@@ -197,7 +197,7 @@ impl Guard {
         poll_fn(move |cx| {
             if self.level() < level {
                 self.watch(cx.waker());
-                // looked at again: the level may have changed before the waker was in its place
+                // Checked again, because the level may have changed before the waker was registered.
                 if self.level() < level {
                     return Poll::Pending;
                 }
@@ -235,7 +235,7 @@ impl Inner {
     fn raise(&self, level: Level) {
         let wakers: Vec<Waker> = {
             let table = self.table.lock();
-            // under the lock, so that a waker registered after it finds the new level
+            // Changed under the lock, so that a waker registered afterwards finds the new level.
             if self.level.fetch_max(level as u8, Ordering::AcqRel) >= level as u8 {
                 return;
             }
@@ -276,7 +276,7 @@ impl Table {
         slot
     }
 
-    /// Frees the slot; hands out the waiters if it was the last one.
+    /// Frees the slot. Returns the waiters if it was the last one.
     fn remove(&mut self, slot: u32, counted: bool) -> Vec<Waker> {
         *self.count(counted) -= 1;
         self.slots[slot as usize] = Slot::Free(self.free);

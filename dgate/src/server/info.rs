@@ -1,9 +1,11 @@
-//! What is known of a connection, and the limits of what comes over it.
+//! The data of a client connection, and the limits for its requests.
 
-use super::io::{ConnState, Expect};
 use super::listener::Permit;
+use super::protocol::Expect;
+use super::state::ConnState;
 use crate::snapshot::certificates::ClientAuth;
-use dgate_core::exchange::{ClientCert, ClientTls};
+use dgate_core::exchange::{Belongings, ClientCert, ClientTls, Link};
+use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use std::fmt;
 use std::future::Future;
@@ -13,54 +15,56 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What is known of a connection. Shared by its requests.
+/// The data of a connection. Its requests share it.
 pub struct ConnInfo {
-    /// The client, with IPv4-mapped addresses as IPv4.
+    /// The address of the client. IPv4-mapped addresses are converted to IPv4.
     pub peer: SocketAddr,
-    /// Our side.
+    /// The local address.
     pub local: SocketAddr,
     /// The TLS session, if there is one.
     pub tls: Option<TlsInfo>,
-    /// Apart, since wakers share it, and outlive the connection: what else is here ends with it.
+    /// Separate, because wakers share it and outlive the connection. The rest is dropped with the connection.
     pub(super) state: Arc<ConnState>,
     forwarded_for: OnceLock<HeaderValue>,
     forwarded_port: OnceLock<HeaderValue>,
-    /// Held as long as the socket, also after an upgrade.
+    belongings: Belongings,
+    /// Held as long as the socket is open, also after an upgrade.
     _permit: Option<Permit>,
 }
 
-/// What is known of a TLS session.
+/// The data of a TLS session.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct TlsInfo {
-    /// What hooks may know of it.
+    /// The part for hooks.
     pub client: Arc<ClientTls>,
-    /// The protocol agreed on: `h2` and `http/1.1` are told apart without looking at the bytes.
+    /// The negotiated protocol. With `h2` or `http/1.1`, the first bytes need not be checked.
     pub alpn: Option<&'static str>,
-    /// Who asked for a client certificate in the handshake: a domain with `mtls`.
+    /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
-/// The limits of a connection. Read once, when it is accepted.
+/// The limits of a connection. They are read when it is accepted.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnLimits {
-    /// Bytes of all headers: names, values, and 4 for `: ` and the line end. Above: 431.
+    /// Maximum size of all headers: names, values, and 4 bytes each for `: ` and the line end. Larger ones get status
+    /// 431.
     pub max_header_bytes: usize,
-    /// Number of headers. Above: 431. More than 100 cost an allocation per request.
+    /// Maximum number of headers. More get status 431. A limit above 100 costs an allocation per request.
     pub max_headers: usize,
-    /// Bytes of the request target. Above: 414.
+    /// Maximum length of the request target. Longer ones get status 414.
     pub max_uri: usize,
-    /// From the first byte of a head to its last. After it: 408.
+    /// Time limit from the first to the last byte of the request head. Then the client gets status 408.
     pub header_timeout: Option<Duration>,
-    /// Without a request, and without progress of a write.
+    /// Time limit without a request, and for a write without progress.
     pub idle_timeout: Option<Duration>,
-    /// Offer WebSocket over HTTP/2 (RFC 8441). Only for handlers that serve it.
+    /// Whether to offer WebSocket over HTTP/2 (RFC 8441). Only for handlers that support it.
     pub extended_connect: bool,
 }
 
-/// Refuses a request with a target, number or size of headers above `limits`.
+/// Rejects a request whose target, or whose number or size of headers, exceeds `limits`.
 pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), StatusCode> {
-    // the shortest path first: origin-form, whose length is that of `path_and_query`
+    // The usual origin-form first, whose length equals that of `path_and_query`.
     let uri = req.uri();
     let mut target = uri.path_and_query().map_or(0, |p| p.as_str().len());
     if req.version() < http::Version::HTTP_2 {
@@ -71,17 +75,22 @@ pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), Stat
         return Err(StatusCode::URI_TOO_LONG);
     }
     let headers = req.headers();
-    if headers.len() > limits.max_headers {
-        return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
-    }
-    let bytes: usize = headers
+    let mut lines = headers.len();
+    let mut bytes: usize = headers
         .iter()
         .map(|(n, v)| n.as_str().len() + v.len() + 4)
         .sum();
-    if bytes > limits.max_header_bytes {
-        return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+    let allowed = |lines, bytes| lines <= limits.max_headers && bytes <= limits.max_header_bytes;
+    if !allowed(lines, bytes) && req.version() >= http::Version::HTTP_2 {
+        // Cookies may be on separate lines, but count as one header, joined by `; ` (RFC 9113 §8.2.3).
+        let more = headers.get_all(COOKIE).iter().count().saturating_sub(1);
+        lines -= more;
+        bytes -= more * ("cookie".len() + 4 - "; ".len());
     }
-    Ok(())
+    match allowed(lines, bytes) {
+        true => Ok(()),
+        false => Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
+    }
 }
 
 impl ConnInfo {
@@ -99,11 +108,12 @@ impl ConnInfo {
             state: Arc::default(),
             forwarded_for: OnceLock::new(),
             forwarded_port: OnceLock::new(),
+            belongings: Belongings::default(),
             _permit: permit,
         }
     }
 
-    /// Polls hyper's side of the connection with a waker that is ours, and wakes the task of `cx`.
+    /// Polls hyper's connection with a separate waker, which wakes the task of `cx`.
     pub(super) fn poll_by<F: Future + Unpin>(
         &self,
         conn: &mut F,
@@ -114,40 +124,54 @@ impl ConnInfo {
         Pin::new(conn).poll(&mut Context::from_waker(waker))
     }
 
-    /// The client's address as a value of `X-Forwarded-For`.
+    /// The client's address as a value for `X-Forwarded-For`.
     pub fn forwarded_for(&self) -> &HeaderValue {
         self.forwarded_for.get_or_init(|| {
             HeaderValue::try_from(self.peer.ip().to_string()).expect("addresses are ASCII")
         })
     }
 
-    /// Our port as a value of `X-Forwarded-Port`.
+    /// The local port as a value for `X-Forwarded-Port`.
     pub fn forwarded_port(&self) -> &HeaderValue {
         self.forwarded_port.get_or_init(|| self.local.port().into())
     }
 
-    /// Requests begun on this connection.
+    /// Number of requests started on this connection.
     pub fn requests(&self) -> u32 {
         self.state.requests()
     }
 
-    /// Sends a `103 Early Hints` with these headers before the answer, at once if possible.
+    /// Sends a `103 Early Hints` response with these headers before the final response, if possible.
     ///
-    /// `false` when it cannot be sent: over HTTP/2, for which hyper has no way, or when the answer
-    /// has begun. Not for HTTP/1.0 clients, which know no 1xx (RFC 9110 §15.2): look at the
-    /// version of the request first.
+    /// Returns `false` if that is not possible: over HTTP/2, where hyper does not support it, or after the response has
+    /// started. HTTP/1.0 clients do not support 1xx responses (RFC 9110 §15.2), so check the version of the request
+    /// first.
     pub fn early_hints(&self, headers: &HeaderMap) -> bool {
-        self.state.early_hints(headers)
+        self.state.interim(StatusCode::EARLY_HINTS, headers)
     }
 
     pub(super) fn expect(&self) -> Expect {
         match self.tls.as_ref().and_then(|tls| tls.alpn) {
             Some("h2") => Expect::Http2,
             Some("http/1.1") => Expect::Http1,
-            // after its first request a connection is what it was
+            // After the first request, the protocol is known.
             _ if self.state.requests() > 0 => Expect::Http1,
             _ => Expect::Either,
         }
+    }
+}
+
+impl Link for ConnInfo {
+    fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        self.state.interim(status, headers)
+    }
+
+    fn has_ended(&self) -> bool {
+        self.state.has_ended()
+    }
+
+    fn belongings(&self) -> &Belongings {
+        &self.belongings
     }
 }
 
@@ -162,7 +186,7 @@ impl fmt::Debug for ConnInfo {
 }
 
 impl TlsInfo {
-    /// A session of this version, for this name, with this protocol.
+    /// A session with this server name, version and protocol.
     pub fn new(sni: Option<Arc<str>>, version: &'static str, alpn: Option<&'static str>) -> Self {
         Self {
             client: Arc::new(ClientTls::new(version, sni)),
@@ -171,7 +195,7 @@ impl TlsInfo {
         }
     }
 
-    /// The same for a client that showed a certificate, or was asked for one.
+    /// Adds the client certificate, or the settings that requested one.
     pub fn with_client_auth(
         mut self,
         asked: Option<Arc<ClientAuth>>,

@@ -1,19 +1,18 @@
-//! Listeners from whoever started this process (`LISTEN_FDS`, sd_listen_fds(3)), found again by their address:
-//! a new process takes over the old one's queues, so that no connection is refused in between.
+//! Listeners from the process that started this one (`LISTEN_FDS`, sd_listen_fds(3)), identified by their address. A
+//! new process takes over the queues of the old one, so that no connection is refused in between.
 
 use std::net::{SocketAddr, TcpListener};
 
-/// Listeners that are not taken yet.
+/// Inherited listeners that are not in use yet.
 pub(crate) struct Inherited(Vec<TcpListener>);
 
 impl Inherited {
-    /// None.
+    /// No listeners.
     pub(crate) fn none() -> Self {
         Self(Vec::new())
     }
 
-    /// Those of the environment, which names them to this process only. Sockets that are no TCP listeners are
-    /// left alone.
+    /// The listeners that the environment passes to this process. Sockets of other types are ignored.
     pub(crate) fn of_process() -> Self {
         let mut given = listenfd::ListenFd::from_env();
         Self(
@@ -23,12 +22,17 @@ impl Inherited {
         )
     }
 
-    /// The one that listens on an address.
+    /// Takes the listener for an address.
     pub(crate) fn take(&mut self, address: SocketAddr) -> Option<TcpListener> {
         let at = self
             .0
             .iter()
             .position(|l| l.local_addr().is_ok_and(|a| a == address))?;
         Some(self.0.swap_remove(at))
+    }
+
+    /// The addresses of unused listeners.
+    pub(crate) fn unused(&self) -> impl Iterator<Item = SocketAddr> {
+        self.0.iter().filter_map(|l| l.local_addr().ok())
     }
 }

@@ -1,9 +1,8 @@
-//! Listening sockets: bound once per worker, accepted from until a drain, and bounded.
+//! Binds listening sockets, and accepts connections until a drain, within limits.
 //!
-//! With several workers every one has a socket of its own on the same port (`SO_REUSEPORT`): the
-//! kernel spreads connections by a hash of their addresses, and a connection stays on the worker
-//! that accepted it. Since such a bind also succeeds beside another process, a plain bind comes
-//! first to find out.
+//! Each worker has its own socket on the same port (`SO_REUSEPORT`). The kernel distributes connections by a hash of
+//! their addresses, and a connection stays on the worker that accepted it. Such a bind also succeeds if another process
+//! uses the port, so a normal bind comes first.
 //!
 //! ```text
 //! for listener in bind(addr, workers)? {
@@ -20,7 +19,7 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst},
     },
     task::Poll,
     time::Duration,
@@ -35,45 +34,53 @@ use tokio::{
 
 use super::drain::{Drain, Guard};
 
-/// How many connections the kernel keeps for a worker that is busy: what arrives in a burst of some
-/// ten milliseconds. Linux cuts it to `net.core.somaxconn`, which is 4096 by default; a smaller
-/// number drops SYNs, and the clients wait a second before they try again.
+/// How many connections wait in the kernel while a worker is busy. Linux limits it to `net.core.somaxconn`, which is
+/// 4096 by default. With a smaller number, the kernel drops SYNs in a burst, and clients try again after a second.
 const BACKLOG: i32 = 4096;
-/// The pause when descriptors or memory have run out; doubled up to the maximum.
+/// The pause after file descriptors or memory have run out. It doubles up to the maximum.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Asks after a client that has said nothing for a minute, and gives it up half a minute later. Only a tunnel or an
-/// answer that waits for events is so quiet, and only this finds out that nobody is there any more.
-const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
+/// Probes a client after a minute without data, and closes the connection half a minute later if there is no response.
+/// Only tunnels and event streams are quiet for so long, and nothing else detects that their clients have gone.
+pub(crate) const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
-/// Locks of the map of clients.
+/// How much unsent data the kernel accepts. It would otherwise buffer some megabytes, and a slow client would then read
+/// for minutes before the gateway can write again.
+#[cfg(target_os = "linux")]
+const UNSENT: u32 = 128 * 1024;
+/// Number of locks for the map of clients.
 const SHARDS: usize = 16;
 
-/// Binds `addr`: one listener per worker, all on the same port, also when that is 0.
+/// Binds one listener per worker, all on the same port, even if that is 0. `only_v6` leaves the IPv4 clients of `[::]`
+/// to another listener.
 ///
-/// They do not block, and the connections they accept have `TCP_NODELAY` and `SO_KEEPALIVE`.
+/// The listeners are non-blocking, and their connections have `TCP_NODELAY` and `SO_KEEPALIVE`.
 ///
 /// # Errors
-/// Names the address. `AddrInUse` also when another process holds the port with `SO_REUSEPORT`.
-pub(super) fn bind(addr: SocketAddr, workers: usize) -> io::Result<Vec<std::net::TcpListener>> {
+/// The address cannot be bound. `AddrInUse` includes a port that another process uses with `SO_REUSEPORT`.
+pub(super) fn bind(
+    addr: SocketAddr,
+    only_v6: bool,
+    workers: usize,
+) -> io::Result<Vec<std::net::TcpListener>> {
     let named = |error: io::Error| {
         io::Error::new(error.kind(), format!("cannot listen on {addr}: {error}"))
     };
     let bind_all = || -> io::Result<Vec<std::net::TcpListener>> {
-        let first = socket(addr, false)?;
+        let first = socket(addr, only_v6, false)?;
         if workers <= 1 {
             first.listen(BACKLOG)?;
             return Ok(vec![first.into()]);
         }
         let found = first.local_addr()?.as_socket().unwrap_or(addr);
-        // never listened on, so that nothing is lost by closing it
+        // This socket never listened, so closing it loses no connection.
         drop(first);
         let sockets = (0..workers)
-            .map(|_| socket(found, true))
+            .map(|_| socket(found, only_v6, true))
             .collect::<io::Result<Vec<_>>>()?;
-        // together: a connection that comes between two of these finds most of them
+        // All listen at the same time, so that the first connections are distributed too.
         sockets
             .into_iter()
             .map(|socket| socket.listen(BACKLOG).map(|()| socket.into()))
@@ -82,34 +89,41 @@ pub(super) fn bind(addr: SocketAddr, workers: usize) -> io::Result<Vec<std::net:
     bind_all().map_err(named)
 }
 
-/// Shares an inherited listener among the workers: one queue, one descriptor each.
+/// Shares an inherited listener among the workers. They have one queue and a descriptor each.
 ///
 /// # Errors
-/// When the descriptor cannot be duplicated.
+/// The descriptor cannot be duplicated.
 pub(super) fn share(
     listener: &std::net::TcpListener,
     workers: usize,
 ) -> io::Result<Vec<std::net::TcpListener>> {
     listener.set_nonblocking(true)?;
-    let socket = SockRef::from(listener);
-    socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&KEEP_ALIVE)?;
+    pass_on(&SockRef::from(listener))?;
     (0..workers.max(1)).map(|_| listener.try_clone()).collect()
 }
 
-fn socket(addr: SocketAddr, reuse_port: bool) -> io::Result<Socket> {
+fn socket(addr: SocketAddr, only_v6: bool, reuse_port: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
-    // so that connections of a predecessor in TIME_WAIT do not keep us out
+    // Connections of an earlier process may still be in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if reuse_port {
         socket.set_reuse_port(true)?;
     }
-    // inherited by what is accepted, which saves system calls per connection
-    socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&KEEP_ALIVE)?;
+    if only_v6 {
+        socket.set_only_v6(true)?;
+    }
+    pass_on(&socket)?;
     socket.bind(&addr.into())?;
     Ok(socket)
+}
+
+/// Sets options that accepted connections inherit, which saves system calls for each of them.
+fn pass_on(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(UNSENT)?;
+    socket.set_tcp_keepalive(&KEEP_ALIVE)
 }
 
 /// A new connection.
@@ -120,22 +134,21 @@ pub(super) struct Accepted {
     pub stream: TcpStream,
     /// The client.
     pub peer: SocketAddr,
-    /// Our side.
+    /// The address of the gateway.
     pub local: SocketAddr,
-    /// Its place within [`Bounds`]: goes into the `ConnInfo`.
+    /// Its place within [`Bounds`], for the `ConnInfo`.
     pub permit: Permit,
-    /// What a drain waits for: goes into `serve`.
+    /// For `serve`. A drain waits for it.
     pub guard: Guard,
 }
 
-/// Accepts connections until the drain and hands them to `each`, which spawns.
+/// Accepts connections until the drain, and passes them to `each`, which spawns a task.
 ///
-/// At a drain the queue is accepted empty before the socket closes: closing resets what is in it.
-/// That is bounded by the length of a queue, because an inherited socket goes on filling for the
-/// successor.
+/// Closing a socket resets the connections in its queue, so the drain accepts them first. It accepts at most the length
+/// of a queue, because an inherited socket also gets connections for the next process.
 ///
 /// # Errors
-/// When the listener cannot be registered with the runtime.
+/// The listener cannot be registered with the runtime.
 pub(super) async fn accept_loop<F>(
     listener: std::net::TcpListener,
     drain: Drain,
@@ -147,7 +160,7 @@ where
 {
     let listener = TcpListener::from_std(listener)?;
     let bound = listener.local_addr()?;
-    // until the queue is empty the drain is not over
+    // The drain ends when the queue is empty.
     let hold = drain.hold();
     let mut stop = pin!(hold.draining());
     let mut pause = PAUSE;
@@ -187,8 +200,8 @@ where
             }
         }
     }
-    // asked of the kernel, because the runtime may not have heard of the last ones yet; also at the
-    // limit, since nobody else takes them
+    // Directly from the kernel, because the runtime may not know the last ones yet. `max_connections` does not apply,
+    // since no other listener would accept them.
     let listener = listener.into_std()?;
     for _ in 0..BACKLOG {
         match listener.accept() {
@@ -206,7 +219,7 @@ where
     Ok(())
 }
 
-/// `None` when `stop` comes first.
+/// Returns `None` if `stop` is ready first.
 async fn race<T>(
     mut work: Pin<&mut impl Future<Output = T>>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
@@ -220,7 +233,7 @@ async fn race<T>(
     .await
 }
 
-/// An error of the connection in the queue, not of the listener (accept(2)).
+/// Whether the error concerns the connection in the queue, not the listener (accept(2)).
 fn is_of_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::*;
     matches!(
@@ -237,41 +250,57 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// How many connections there may be, over all listeners and workers.
+/// Limits the number of connections, for all listeners and workers together.
 #[derive(Debug, Default)]
-pub(super) struct Bounds {
-    /// 0 is no limit.
+pub(crate) struct Bounds {
+    /// 0 means unlimited.
     max: AtomicUsize,
     per_ip: AtomicU32,
+    /// No connections are accepted yet.
+    held: AtomicBool,
     open: AtomicUsize,
     freed: Notify,
     clients: [Mutex<HashMap<IpAddr, u32>>; SHARDS],
 }
 
 impl Bounds {
-    /// At most `max` connections, and `per_ip` of one client.
-    pub(super) fn new(max: Option<usize>, per_ip: Option<u32>) -> Self {
+    /// Allows `max` connections, and `per_ip` from one address.
+    pub(crate) fn new(max: Option<usize>, per_ip: Option<u32>) -> Self {
         let bounds = Self::default();
         bounds.set(max, per_ip);
         bounds
     }
 
-    /// Changes the limits. Connections that are open stay; clients are counted from the moment a
-    /// limit per client is set.
+    /// The same, but no connection is accepted before [`Self::release`].
+    pub(super) fn held(max: Option<usize>, per_ip: Option<u32>) -> Self {
+        Self {
+            held: true.into(),
+            ..Self::new(max, per_ip)
+        }
+    }
+
+    /// Begins to accept connections.
+    pub(super) fn release(&self) {
+        self.held.store(false, SeqCst);
+        self.freed.notify_waiters();
+    }
+
+    /// Changes the limits. Open connections stay. Connections per address are counted only while that limit is set.
     pub(super) fn set(&self, max: Option<usize>, per_ip: Option<u32>) {
         self.max.store(max.unwrap_or(0), SeqCst);
         self.per_ip.store(per_ip.unwrap_or(0), Relaxed);
         self.freed.notify_waiters();
     }
 
-    /// Connections within these bounds now.
+    /// The number of open connections.
     pub(super) fn open(&self) -> usize {
         self.open.load(SeqCst)
     }
 
-    /// A place for a connection of `ip`; `None` when it has too many. Does not look at the number
-    /// of all: that is [`Bounds::room`], before accepting, so that clients wait in the queue.
-    pub(super) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Permit> {
+    /// Returns a place for a connection from `ip`, or `None` if that address has too many. The total number is checked
+    /// by
+    /// [`Bounds::room`] before a connection is accepted, so that clients wait in the queue.
+    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Permit> {
         let per_ip = self.per_ip.load(Relaxed);
         if per_ip > 0 {
             let mut clients = self.shard(&ip).lock();
@@ -288,12 +317,12 @@ impl Bounds {
         })
     }
 
-    /// Waits while the limit is reached. Workers look at the same moment, so that there can be one
-    /// connection more per further worker.
-    pub(super) async fn room(&self) {
+    /// Waits while the limit is reached. Several workers may check at the same time, so each can accept one connection
+    /// too many.
+    pub(crate) async fn room(&self) {
         while self.is_full() {
             let mut freed = pin!(self.freed.notified());
-            // registered before looking again, or a close between the two would be missed
+            // Registered before the second check, or a connection that closes in between would be missed.
             freed.as_mut().enable();
             if self.is_full() {
                 freed.await;
@@ -303,7 +332,7 @@ impl Bounds {
 
     fn is_full(&self) -> bool {
         let max = self.max.load(SeqCst);
-        max > 0 && self.open.load(SeqCst) >= max
+        self.held.load(SeqCst) || (max > 0 && self.open.load(SeqCst) >= max)
     }
 
     fn shard(&self, ip: &IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
@@ -315,11 +344,11 @@ impl Bounds {
     }
 }
 
-/// The place of one connection; given back when dropped.
+/// The place of one connection, until it is dropped.
 #[derive(Debug)]
 pub struct Permit {
     bounds: Arc<Bounds>,
-    /// Counted under this address.
+    /// The address that it counts for.
     ip: Option<IpAddr>,
 }
 
@@ -335,9 +364,9 @@ impl Drop for Permit {
             }
         }
         let before = self.bounds.open.fetch_sub(1, SeqCst);
-        let max = self.bounds.max.load(SeqCst);
-        if max > 0 && before >= max {
-            self.bounds.freed.notify_one();
+        // Wakes all workers, because a single one may have no client waiting.
+        if before == self.bounds.max.load(SeqCst) {
+            self.bounds.freed.notify_waiters();
         }
     }
 }

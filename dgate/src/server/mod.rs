@@ -1,126 +1,114 @@
-//! Listeners and workers: floor 9. Each worker is a thread with a runtime of its own, a listening socket of
-//! its own (`SO_REUSEPORT`) and upstream pools of its own: what a connection starts stays on its core.
+//! Listeners and workers. Floor 10. Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and
+//! upstream connections, so that all work for a connection stays on its core.
 
 mod call;
 mod conn;
 mod drain;
+mod events;
+mod farewell;
+mod http2;
 mod info;
 mod inherited;
-mod io;
 mod listener;
+mod protocol;
 mod refusal;
-mod streams;
+mod rest;
+mod state;
+mod target;
 #[cfg(test)]
 mod tests;
 #[cfg(feature = "tls")]
 mod tls;
 mod upload;
+mod wire;
 
 pub use conn::Handler;
 pub use drain::{Drain, Guard};
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};
 #[cfg(feature = "tls")]
-pub(crate) use tls::DefaultCertificate;
-#[cfg(feature = "tls")]
 pub use tls::TlsKeys;
+#[cfg(feature = "tls")]
+pub(crate) use tls::{DefaultCertificate, Tls};
 pub use upload::Upload;
 
-use crate::gateway::{DGate, Handling, StartError};
-use bytes::Bytes;
+#[cfg(feature = "tls")]
+use crate::snapshot::certificates::{Handshake, Served};
 use dgate_core::batch::{self, BatchedStream};
-use dgate_core::body::boxed;
-use dgate_core::layer::trace::Recorded;
-use dgate_core::reply::problem_json;
-use dgate_core::upstream::{self, TunnelGuard};
-use dgate_core::{ErrorKind, Request};
+use dgate_core::upstream;
 use drain::Level;
-use http::StatusCode;
 pub(crate) use inherited::Inherited;
-use listener::{Accepted, Bounds, accept_loop, bind, share};
+pub(crate) use listener::Bounds;
+#[cfg(feature = "admin")]
+pub(crate) use listener::KEEP_ALIVE;
+use listener::{Accepted, accept_loop, bind, share};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A gateway that listens. Dropping it ends its workers at once; [`Server::shutdown`] lets them finish.
+/// A listening gateway. Dropping it ends its workers immediately. Use [`Server::shutdown`] to let them finish.
 pub struct Server {
     drain: Drain,
     bounds: Arc<Bounds>,
     addresses: Vec<SocketAddr>,
     workers: Vec<JoinHandle<()>>,
-    /// What its TLS listeners share, if there are some.
+    /// Shared by the TLS listeners.
     #[cfg(feature = "tls")]
     default: Option<DefaultCertificate>,
 }
 
-/// One address and what is spoken on it.
+/// What a server serves.
+pub(crate) trait Host: Clone + Send + Sync + 'static {
+    /// Answers requests.
+    type Handler: Handler;
+
+    /// The handler for one listener of one worker.
+    fn handler(&self, drain: Drain) -> Self::Handler;
+    /// The limits of a new connection.
+    fn limits(&self) -> ConnLimits;
+    /// The maximum number of connections: in total, and per client address.
+    fn max_connections(&self) -> (Option<usize>, Option<u32>);
+    /// Chooses the certificate for a server name.
+    #[cfg(feature = "tls")]
+    fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake>;
+}
+
+/// An address and its protocol.
 pub(crate) struct Listen {
     pub(crate) address: SocketAddr,
     #[cfg(feature = "tls")]
-    pub(crate) tls: Option<DefaultCertificate>,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl Server {
-    /// Binds plain addresses and starts workers; 0 workers is one a core. Port 0 takes a free one.
-    ///
-    /// # Errors
-    /// An address that is none, or cannot be bound.
-    pub fn start<A: AsRef<str>>(
-        gateway: &DGate,
-        listen: &[A],
-        workers: usize,
-    ) -> Result<Self, StartError> {
-        let mut addresses = Vec::new();
-        for text in listen {
-            let text = text.as_ref();
-            let address =
-                text.parse::<crate::config::ListenAddr>()
-                    .map_err(|e| StartError::Io {
-                        what: format!("listen on {text}"),
-                        source: std::io::Error::new(
-                            std::io::ErrorKind::InvalidInput,
-                            e.to_string(),
-                        ),
-                    })?;
-            addresses.push(Listen {
-                address: address.get(),
-                #[cfg(feature = "tls")]
-                tls: None,
-            });
-        }
-        Self::start_all(gateway, addresses, workers, &mut Inherited::none())
-    }
-
-    pub(crate) fn start_all(
-        gateway: &DGate,
+    /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
+    pub(crate) fn open(
+        host: &impl Host,
         listen: Vec<Listen>,
         workers: usize,
         inherited: &mut Inherited,
-    ) -> Result<Self, StartError> {
+    ) -> std::io::Result<Self> {
         let workers = worker_count(workers);
-        let settings = gateway.settings();
         let drain = Drain::new();
-        let bounds = Arc::new(Bounds::new(
-            settings.max_connections,
-            settings.max_connections_per_ip,
-        ));
+        let (max, per_ip) = host.max_connections();
+        let bounds = Arc::new(Bounds::held(max, per_ip));
         let mut addresses = Vec::new();
         #[cfg(feature = "tls")]
         let mut default = None;
         let mut sockets: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
+        let wanted: Vec<_> = listen.iter().map(|one| one.address).collect();
         for one in listen {
             let bound = match inherited.take(one.address) {
                 Some(listener) => share(&listener, workers),
-                None => bind(one.address, workers),
+                None => bind(one.address, beside_v4(one.address, &wanted), workers),
             };
-            let bound = bound.map_err(StartError::io("start"))?;
-            let address = bound[0].local_addr().map_err(StartError::io("start"))?;
+            let bound = bound?;
+            let address = bound[0].local_addr()?;
             addresses.push(address);
             #[cfg(feature = "tls")]
-            if let Some(tls) = &one.tls
+            if let Some(Tls::Domains(tls)) = &one.tls
                 && default.is_none()
             {
-                gateway.set_https_port(address.port());
                 default = Some(tls.clone());
             }
             for (mine, socket) in sockets.iter_mut().zip(bound) {
@@ -135,16 +123,12 @@ impl Server {
         for (index, sockets) in sockets.into_iter().enumerate() {
             let worker = Worker {
                 index,
-                gateway: gateway.clone(),
+                host: host.clone(),
                 drain: drain.clone(),
                 bounds: bounds.clone(),
             };
             let thread = std::thread::Builder::new().name(format!("dgate-worker-{index}"));
-            threads.push(
-                thread
-                    .spawn(move || worker.run(sockets))
-                    .map_err(StartError::io("start a worker"))?,
-            );
+            threads.push(thread.spawn(move || worker.run(sockets))?);
         }
         Ok(Self {
             drain,
@@ -156,24 +140,28 @@ impl Server {
         })
     }
 
-    /// The addresses bound, in the order given.
+    /// Begins to answer.
+    pub(crate) fn release(&self) {
+        self.bounds.release();
+    }
+
+    /// The bound addresses, in the order of the arguments.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Connections open now.
+    /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.bounds.open()
     }
 
-    /// Takes over limits on connections after a reload; connections that are open keep theirs.
-    pub(crate) fn reload(&self, gateway: &DGate) {
-        let settings = gateway.settings();
-        self.bounds
-            .set(settings.max_connections, settings.max_connections_per_ip);
+    /// Applies new connection limits after a reload. Open connections keep their limits.
+    pub(crate) fn reload(&self, host: &impl Host) {
+        let (max, per_ip) = host.max_connections();
+        self.bounds.set(max, per_ip);
     }
 
-    /// Takes another default certificate for handshakes from now on; `None` leaves TLS to the domains.
+    /// Replaces the default certificate for new handshakes. With `None`, only domains have certificates.
     #[cfg(feature = "tls")]
     pub fn set_default_certificate(&self, keys: Option<TlsKeys>) {
         if let Some(default) = &self.default {
@@ -181,7 +169,7 @@ impl Server {
         }
     }
 
-    /// Stops listening, lets requests in flight finish for at most `limit`, then ends what is left.
+    /// Stops listening, lets requests in flight finish for at most `limit`, and then ends the rest.
     pub async fn shutdown(mut self, limit: Duration) {
         self.drain.start();
         if tokio::time::timeout(limit, self.drain.wait_idle())
@@ -191,7 +179,7 @@ impl Server {
             tracing::warn!(
                 connections = self.drain.open(),
                 ?limit,
-                "ending what did not finish"
+                "closing unfinished connections"
             );
             self.drain.force();
         }
@@ -208,7 +196,13 @@ impl Drop for Server {
     }
 }
 
-/// 0 is one a core.
+/// Whether `[::]` must leave IPv4 to another address with the same port. Otherwise it serves both.
+fn beside_v4(address: SocketAddr, all: &[SocketAddr]) -> bool {
+    let same_port = |other: &SocketAddr| other.is_ipv4() && other.port() == address.port();
+    address.is_ipv6() && address.port() != 0 && all.iter().any(same_port)
+}
+
+/// The number of workers. 0 means one per core.
 pub(crate) fn worker_count(workers: usize) -> usize {
     match workers {
         0 => std::thread::available_parallelism().map_or(1, Into::into),
@@ -216,25 +210,27 @@ pub(crate) fn worker_count(workers: usize) -> usize {
     }
 }
 
-/// How long what is told to end at once may take to do so.
+/// How long connections may take to end after a forced shutdown.
 const FORCED: Duration = Duration::from_millis(250);
 
 struct Socket {
     socket: std::net::TcpListener,
     #[cfg(feature = "tls")]
-    tls: Option<DefaultCertificate>,
+    tls: Option<Tls>,
 }
 
-struct Worker {
+struct Worker<H> {
     index: usize,
-    gateway: DGate,
+    host: H,
     drain: Drain,
     bounds: Arc<Bounds>,
 }
 
-impl Worker {
+impl<H: Host> Worker<H> {
     fn run(self, sockets: Vec<Socket>) {
         upstream::enter_worker(self.index);
+        #[cfg(feature = "js")]
+        crate::js::enter_worker();
         let runtime = match tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -251,18 +247,15 @@ impl Worker {
                 let socket = listening.socket;
                 #[cfg(feature = "tls")]
                 let tls = listening.tls;
-                let proxy = Proxy::new(self.gateway.clone(), self.drain.clone());
-                let (drain, bounds, gateway) = (
-                    self.drain.clone(),
-                    self.bounds.clone(),
-                    self.gateway.clone(),
-                );
+                let handler = self.host.handler(self.drain.clone());
+                let (drain, bounds, host) =
+                    (self.drain.clone(), self.bounds.clone(), self.host.clone());
                 tokio::spawn(async move {
                     let accepted = accept_loop(socket, drain, bounds, move |accepted| {
-                        let limits = gateway.settings().limits;
+                        let limits = host.limits();
                         #[cfg(feature = "tls")]
                         if let Some(tls) = &tls {
-                            tls::accept(tls, accepted, limits, proxy.clone());
+                            tls::accept(tls, accepted, limits, host.clone(), handler.clone());
                             return;
                         }
                         let Accepted {
@@ -275,7 +268,7 @@ impl Worker {
                         } = accepted;
                         let info = Arc::new(ConnInfo::new(peer, local, None, Some(permit)));
                         let stream = BatchedStream::new(stream);
-                        tokio::spawn(conn::serve(stream, info, limits, proxy.clone(), guard));
+                        tokio::spawn(conn::serve(stream, info, limits, handler.clone(), guard));
                     });
                     if let Err(error) = accepted.await {
                         tracing::error!(%error, "listener ended");
@@ -283,8 +276,8 @@ impl Worker {
                 });
             }
             self.drain.draining().await;
-            // A tunnel whose client no longer reads, or a handshake, would outlast a forced end: then the runtime
-            // ends with them. Only a drain is looked at in this way.
+            // A tunnel whose client does not read, or a handshake, would outlast a forced end. The runtime then ends
+            // with it. This applies only during a shutdown.
             while tokio::time::timeout(FORCED, self.drain.wait_idle())
                 .await
                 .is_err()
@@ -299,55 +292,4 @@ impl Worker {
             }
         });
     }
-}
-
-/// The gateway as the handler of connections.
-#[derive(Clone)]
-pub(crate) struct Proxy {
-    gateway: DGate,
-    tunnels: TunnelGuard,
-}
-
-impl Proxy {
-    fn new(gateway: DGate, drain: Drain) -> Self {
-        let tunnels = TunnelGuard::new(move || {
-            let guard = Arc::new(drain.guard());
-            let told = guard.clone();
-            (guard, async move { told.draining().await })
-        });
-        Self { gateway, tunnels }
-    }
-}
-
-impl Handler for Proxy {
-    type Body = Recorded;
-    type Future = Handling;
-
-    fn call(&self, conn: &Arc<ConnInfo>, req: http::Request<Upload>) -> Handling {
-        let req: Request = req.map(boxed);
-        self.gateway.handle(Some(conn), req, Some(&self.tunnels))
-    }
-
-    fn refusal(&self, status: StatusCode) -> Bytes {
-        let kind = match status {
-            StatusCode::REQUEST_TIMEOUT => ErrorKind::RequestTimeout,
-            StatusCode::URI_TOO_LONG => ErrorKind::UriTooLong,
-            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => ErrorKind::HeadersTooLarge,
-            StatusCode::NOT_IMPLEMENTED => ErrorKind::NotImplemented,
-            _ => ErrorKind::BadRequest,
-        };
-        problem_json(status, kind.code(), kind.title(), kind.title(), "")
-    }
-}
-
-/// Waits for SIGTERM or SIGINT.
-pub(crate) async fn terminated() -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut term = signal(SignalKind::terminate())?;
-    let mut int = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    Ok(())
 }

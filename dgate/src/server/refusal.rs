@@ -1,18 +1,24 @@
-//! Answers to requests that no handler sees: hyper's own are recognised as it writes them, and said anew with a body.
+//! Responses to requests that do not reach a handler. hyper's own error responses are detected when it writes them, and
+//! replaced with one that has a body.
 
 use bytes::Bytes;
+use dgate_core::upstream::HeaderCase;
 use http::StatusCode;
 use std::time::SystemTime;
 
-/// hyper's own answer has a status line, `connection`, `content-length: 0` and `date`.
+/// hyper's own response has a status line, `connection`, `content-length: 0` and `date`.
 const REFUSAL_MAX: usize = 256;
 
-/// A whole answer for a request that no handler sees.
-pub(super) fn whole(status: StatusCode, body: &[u8], head_only: bool) -> Bytes {
+/// A complete response for a request that does not reach a handler.
+pub(super) fn whole(status: StatusCode, body: &[u8], head_only: bool, case: HeaderCase) -> Bytes {
     let reason = status.canonical_reason().unwrap_or("Error");
+    let [kind, length, connection, date] = match case {
+        HeaderCase::Title => ["Content-Type", "Content-Length", "Connection", "Date"],
+        _ => ["content-type", "content-length", "connection", "date"],
+    };
     let mut answer = format!(
-        "HTTP/1.1 {} {reason}\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\n\
-         connection: close\r\ndate: {}\r\n\r\n",
+        "HTTP/1.1 {} {reason}\r\n{kind}: application/problem+json\r\n{length}: {}\r\n\
+         {connection}: close\r\n{date}: {}\r\n\r\n",
         status.as_u16(),
         body.len(),
         httpdate::fmt_http_date(SystemTime::now()),
@@ -24,7 +30,7 @@ pub(super) fn whole(status: StatusCode, body: &[u8], head_only: bool) -> Bytes {
     answer.into()
 }
 
-/// The status of `written`, if it is nothing but one empty error answer.
+/// The status of `written`, if it is a single empty error response.
 pub(super) fn of_hyper(written: &[u8]) -> Option<StatusCode> {
     if !written.starts_with(b"HTTP/1.") || written.len() > REFUSAL_MAX {
         return None;
@@ -42,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lone_error_head_is_a_refusal() {
+    fn detects_only_single_empty_error_responses() {
         let own = b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
         assert_eq!(
             of_hyper(own),

@@ -1,6 +1,6 @@
-//! The connection layer through real sockets: what a client sees on the wire.
+//! Tests of the connection layer with real sockets.
 //!
-//! Waiting is always for an event with a bound; durations in here are timeouts under test.
+//! Tests wait for events, with a time limit. The durations in them are the timeouts under test.
 
 #![allow(clippy::unwrap_used)]
 
@@ -39,6 +39,7 @@ use super::{
     info::{ConnInfo, ConnLimits, check_limits},
     listener::{Bounds, accept_loop, bind, share},
     upload::Upload,
+    wire::Transport,
 };
 
 const BOUND: Duration = Duration::from_secs(5);
@@ -46,7 +47,7 @@ const BOUND: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 struct App {
     limits: ConnLimits,
-    /// `/wait` answers when there is a permit.
+    /// `/wait` responds when there is a permit.
     gate: Arc<Semaphore>,
     calls: Arc<AtomicUsize>,
     drain: Drain,
@@ -74,7 +75,7 @@ impl Handler for App {
                     let mut hints = HeaderMap::new();
                     hints.insert("link", HeaderValue::from_static("</a.css>"));
                     let conn = conn.clone();
-                    // as an upstream client would: from another task
+                    // From another task, as an upstream client does.
                     tokio::spawn(async move { assert!(conn.early_hints(&hints)) })
                         .await
                         .unwrap();
@@ -156,7 +157,9 @@ impl Server {
             drain: Drain::new(),
         };
         let bounds = Arc::new(bounds);
-        let listener = bind("127.0.0.1:0".parse().unwrap(), 1).unwrap().remove(0);
+        let listener = bind("127.0.0.1:0".parse().unwrap(), false, 1)
+            .unwrap()
+            .remove(0);
         let addr = listener.local_addr().unwrap();
         let on_accept = {
             let app = app.clone();
@@ -225,7 +228,7 @@ impl Client {
         String::from_utf8(head).unwrap()
     }
 
-    /// One answer with a content-length.
+    /// Reads one response with a `Content-Length`.
     async fn answer(&mut self) -> String {
         let head = self.head().await;
         let length = head
@@ -242,7 +245,7 @@ impl Client {
         self.0.read_exact(&mut bytes).await.map(|_| bytes)
     }
 
-    /// Everything up to the end.
+    /// Reads everything up to the end.
     async fn rest(&mut self) -> String {
         let mut rest = Vec::new();
         timeout(BOUND, self.0.read_to_end(&mut rest))

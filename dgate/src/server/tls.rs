@@ -1,13 +1,13 @@
-//! TLS on a listener: rustls on aws-lc-rs, TLS 1.2 and 1.3, HTTP/2 by ALPN. The certificate is chosen for each client
-//! hello, from the snapshot in force: that of a domain, or the default one.
+//! TLS for listeners: rustls with aws-lc-rs, TLS 1.2 and 1.3, and HTTP/2 through ALPN. The certificate is chosen for
+//! each ClientHello from the current snapshot: that of a domain, or the default one.
 
 mod subject;
 
-use super::Proxy;
+use super::Host;
 use super::conn::serve;
 use super::info::{ConnInfo, ConnLimits, TlsInfo};
 use super::listener::Accepted;
-use crate::snapshot::certificates::{Served, TlsError};
+use crate::snapshot::certificates::{Handshake, Served, TlsError};
 use arc_swap::ArcSwapOption;
 use dgate_core::BoxError;
 use dgate_core::batch::BatchedStream;
@@ -23,22 +23,24 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// As nginx's `client_header_timeout` for a handshake; long enough for a slow phone, short enough for a flood.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+/// The same as nginx's `client_header_timeout`, which also applies to handshakes. At 1 KB/s, the certificate chain
+/// alone takes 5 s.
+const HANDSHAKE: Duration = Duration::from_secs(60);
 
-/// The fatal alert `unrecognized_name` (RFC 6066 §3), in a record as it is written before keys are agreed on. rustls
-/// has `access_denied` for a name without a certificate, which tells a client nothing.
+/// The fatal alert `unrecognized_name` (RFC 6066 §3) as an unencrypted record. If there is no certificate for a name,
+/// rustls sends `access_denied`, which does not explain the problem.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 
-/// A certificate with its key, ready for handshakes.
+/// A certificate with its key.
 #[derive(Clone)]
 pub struct TlsKeys(Served);
 
 impl TlsKeys {
-    /// Reads a PEM certificate chain and its PEM private key.
+    /// Reads a certificate chain and its private key from PEM files.
     ///
     /// # Errors
-    /// A file that cannot be read or holds no such thing, or a key of another certificate. The text names the file.
+    /// A file cannot be read, has invalid content, or the key does not match the certificate. The message names the
+    /// file.
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, BoxError> {
         let named =
             |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
@@ -54,10 +56,10 @@ impl TlsKeys {
         })
     }
 
-    /// A certificate for `localhost` and the loopback addresses, made now and kept nowhere: for trials.
+    /// Creates a certificate for `localhost` and the loopback addresses. It is not stored. For tests and local use.
     ///
     /// # Errors
-    /// When no key can be made.
+    /// The key cannot be created.
     pub fn self_signed() -> Result<Self, BoxError> {
         let names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         let made = rcgen::generate_simple_self_signed(names)?;
@@ -75,7 +77,7 @@ impl TlsKeys {
     }
 }
 
-/// The certificate for names that no domain has one for, shared by all TLS listeners. May be absent.
+/// The certificate for names without their own one. All TLS listeners share it. It may be missing.
 #[derive(Clone, Default)]
 pub(crate) struct DefaultCertificate(Arc<ArcSwapOption<TlsKeys>>);
 
@@ -84,7 +86,7 @@ impl DefaultCertificate {
         Self(Arc::new(ArcSwapOption::new(keys.map(Arc::new))))
     }
 
-    /// Takes another certificate for handshakes from now on. The same one again keeps its sessions.
+    /// Replaces the certificate for new handshakes. An unchanged certificate keeps its sessions.
     pub(crate) fn set(&self, keys: Option<TlsKeys>) {
         let known = self.0.load();
         let same = match (&*known, &keys) {
@@ -98,14 +100,24 @@ impl DefaultCertificate {
     }
 }
 
-/// Makes the handshake in a task of its own and serves what follows.
-pub(super) fn accept(
-    default: &DefaultCertificate,
+/// The source of a listener's certificates.
+#[derive(Clone)]
+pub(crate) enum Tls {
+    /// The domains of the configuration, and a default.
+    Domains(DefaultCertificate),
+    /// The configuration of a program.
+    Fixed(Arc<rustls::ServerConfig>),
+}
+
+/// Runs the handshake in a separate task and serves the connection.
+pub(super) fn accept<H: Host>(
+    tls: &Tls,
     accepted: Accepted,
     limits: ConnLimits,
-    proxy: Proxy,
+    host: H,
+    handler: H::Handler,
 ) {
-    let default = default.clone();
+    let tls = tls.clone();
     tokio::spawn(async move {
         let Accepted {
             stream,
@@ -116,39 +128,39 @@ pub(super) fn accept(
             ..
         } = accepted;
         let deadline = Instant::now() + HANDSHAKE;
-        let (stream, tls) = match timeout_at(
-            deadline,
-            handshake(BatchedStream::new(stream), &default, &proxy),
-        )
-        .await
-        {
-            Ok(Ok(done)) => done,
-            Ok(Err(error)) => {
-                tracing::debug!(%peer, %error, "TLS handshake failed");
-                return;
-            }
-            Err(_) => {
-                tracing::debug!(%peer, "TLS handshake took too long");
-                return;
-            }
-        };
+        let (stream, tls) =
+            match timeout_at(deadline, handshake(BatchedStream::new(stream), &tls, &host)).await {
+                Ok(Ok(done)) => done,
+                Ok(Err(error)) => {
+                    tracing::debug!(%peer, %error, "TLS handshake failed");
+                    return;
+                }
+                Err(_) => {
+                    tracing::debug!(%peer, "TLS handshake took too long");
+                    return;
+                }
+            };
         let info = Arc::new(ConnInfo::new(peer, local, Some(tls), Some(permit)));
-        serve(stream, info, limits, proxy, guard).await;
+        serve(stream, info, limits, handler, guard).await;
     });
 }
 
 async fn handshake(
     stream: BatchedStream,
-    default: &DefaultCertificate,
-    proxy: &Proxy,
+    tls: &Tls,
+    host: &impl Host,
 ) -> Result<(TlsStream<BatchedStream>, TlsInfo), BoxError> {
     let mut started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let hello = started.client_hello();
     let name = hello.server_name().unwrap_or_default();
-    let chosen = {
-        let default = default.0.load();
-        let snapshot = proxy.gateway.control().snapshot().load();
-        snapshot.handshake(name, default.as_deref().map(|keys| &keys.0))
+    let chosen = match tls {
+        Tls::Domains(default) => {
+            host.handshake(name, default.0.load().as_deref().map(|keys| &keys.0))
+        }
+        Tls::Fixed(config) => Some(Handshake {
+            config: config.clone(),
+            client_auth: None,
+        }),
     };
     let Some(chosen) = chosen else {
         let error = format!("no certificate for `{name}`");
@@ -169,14 +181,14 @@ async fn handshake(
         _ => None,
     };
     let mut info = TlsInfo::new(session.server_name().map(Into::into), version, alpn);
-    if chosen.client_auth.is_some() {
-        let shown = session.peer_certificates().and_then(<[_]>::first);
+    let shown = session.peer_certificates().and_then(<[_]>::first);
+    if chosen.client_auth.is_some() || shown.is_some() {
         info = info.with_client_auth(chosen.client_auth, shown.map(client_cert));
     }
     Ok((stream, info))
 }
 
-/// What hooks may know of a client's certificate, which is verified already.
+/// The data of a verified client certificate for hooks.
 fn client_cert(der: &CertificateDer<'_>) -> ClientCert {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, der);
     let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect();

@@ -1,24 +1,27 @@
-//! The body of a request as the handler reads it.
+//! Request bodies as handlers read them.
 //!
-//! hyper wakes the connection whenever a piece of a body is taken, so that it can read the next. The one who
-//! takes it is mostly the connection's own task, which would then run once more, handler included, for nothing:
-//! an [`Upload`] does not pass the wake-up on after the last piece.
+//! hyper wakes the connection whenever a frame of a body is taken, so that it can read the next one. The frame is
+//! usually taken by the connection's own task, which would then run once more for nothing, handler included. An
+//! [`Upload`] therefore suppresses the wake-up after the last frame.
 
-use super::io::{ConnState, Reading};
+use super::http2::Meter;
+use super::state::{ConnState, Reading};
 use bytes::Bytes;
+use dgate_core::BoxError;
+use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake};
+use std::task::{Context, Poll, Wake, ready};
 
 thread_local! {
-    /// While a piece is taken on this thread: whether a connection was woken meanwhile.
+    /// Set while a frame is taken on this thread. Records whether a connection was woken.
     static TAKING: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// The waker that hyper has of an HTTP/1 connection.
+/// The waker that hyper stores for an HTTP/1 connection.
 impl Wake for ConnState {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
@@ -33,60 +36,94 @@ impl Wake for ConnState {
     }
 }
 
-/// A request body that comes over a connection.
-pub struct Upload {
-    body: Incoming,
-    /// If it has a connection of its own, HTTP/1.
+/// A request body from a connection.
+pub struct Upload(Source);
+
+enum Source {
+    Http1(Alone),
+    Http2(Stream),
+}
+
+/// An HTTP/1 body.
+struct Alone {
+    /// `None` after the unread part was returned to the connection.
+    body: Option<Incoming>,
+    /// `None` for a request without a body.
     conn: Option<Arc<ConnState>>,
+    /// The number of the request on its connection.
+    number: u32,
+    /// Whether the client waits for `100 Continue`, which hyper sends when the body is read.
+    expected: bool,
     begun: bool,
     ended: bool,
 }
 
+/// An HTTP/2 body.
+struct Stream {
+    body: RecvStream,
+    /// The remaining part of a declared length.
+    left: Option<u64>,
+    /// `None` for a request without a body.
+    meter: Option<Meter>,
+}
+
 impl Upload {
-    /// A body that comes over this connection, if it is the only one on it.
-    pub(super) fn new(body: Incoming, conn: Option<Arc<ConnState>>) -> Self {
-        Self {
-            body,
+    /// An HTTP/1 body and its connection, if there is one. `expected`: the client waits for `100 Continue`.
+    pub(super) fn new(body: Incoming, conn: Option<Arc<ConnState>>, expected: bool) -> Self {
+        Self(Source::Http1(Alone {
+            body: Some(body),
+            number: conn.as_ref().map_or(0, |conn| conn.requests()),
             conn,
+            expected,
             begun: false,
             ended: false,
-        }
+        }))
+    }
+
+    /// An HTTP/2 body with its declared length, if any.
+    pub(super) fn of_stream(body: RecvStream, left: Option<u64>, meter: Option<Meter>) -> Self {
+        Self(Source::Http2(Stream { body, left, meter }))
     }
 }
 
-impl Drop for Upload {
+impl Drop for Alone {
     fn drop(&mut self) {
-        if let Some(conn) = &self.conn
-            && self.begun
-            && !self.ended
+        let Some(conn) = self.conn.take() else {
+            return;
+        };
+        // The connection may already process another request.
+        if self.ended || conn.requests() != self.number {
+            return;
+        }
+        conn.set_reading(Reading::Left);
+        let unwanted = self.expected && !self.begun;
+        if let Some(body) = self.body.take()
+            && !unwanted
+            && conn.rest().leave(body)
         {
-            conn.set_reading(Reading::Left);
+            conn.task().wake();
         }
     }
 }
 
-impl Body for Upload {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
+impl Alone {
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let this = &mut *self;
-        let Some(conn) = &this.conn else {
-            return Pin::new(&mut this.body).poll_frame(cx);
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
+        let Some(conn) = &self.conn else {
+            return Pin::new(body).poll_frame(cx);
         };
         TAKING.set(Some(false));
-        let polled = Pin::new(&mut this.body).poll_frame(cx);
+        let polled = Pin::new(&mut *body).poll_frame(cx);
         let woken = TAKING.replace(None) == Some(true);
-        if !this.begun {
-            this.begun = true;
-            conn.set_reading(Reading::Begun);
-        }
-        let last = matches!(polled, Poll::Ready(Some(Ok(_)))) && this.body.is_end_stream();
+        self.begun = true;
+        let last = matches!(polled, Poll::Ready(Some(Ok(_)))) && body.is_end_stream();
         if last || matches!(polled, Poll::Ready(None)) {
-            this.ended = true;
+            self.ended = true;
             conn.set_reading(Reading::Whole);
         }
         if woken && !last {
@@ -94,12 +131,61 @@ impl Body for Upload {
         }
         polled
     }
+}
+
+impl Stream {
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        while let Some(data) = ready!(self.body.poll_data(cx)?) {
+            // The data is forwarded immediately, so the client may send the same amount again.
+            let _ = self.body.flow_control().release_capacity(data.len());
+            if !data.is_empty() {
+                if let Some(meter) = &mut self.meter {
+                    meter.count(data.len());
+                }
+                let taken = data.len() as u64;
+                self.left = self.left.map(|left| left.saturating_sub(taken));
+                return Poll::Ready(Some(Ok(Frame::data(data))));
+            }
+        }
+        let trailers = ready!(self.body.poll_trailers(cx)?);
+        Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
+    }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match &mut self.0 {
+            Source::Http1(body) => body.poll_frame(cx).map_err(Into::into),
+            Source::Http2(body) => body.poll_frame(cx).map_err(Into::into),
+        }
+    }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        match &self.0 {
+            Source::Http1(body) => body.body.as_ref().is_none_or(Body::is_end_stream),
+            Source::Http2(body) => body.meter.is_none() || body.body.is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        match &self.0 {
+            Source::Http1(Alone {
+                body: Some(body), ..
+            }) => body.size_hint(),
+            Source::Http1(_) => SizeHint::with_exact(0),
+            Source::Http2(body) => {
+                let left = body.left.or(self.is_end_stream().then_some(0));
+                left.map_or_else(SizeHint::default, SizeHint::with_exact)
+            }
+        }
     }
 }

@@ -1,8 +1,10 @@
-//! What a TLS handshake needs of a snapshot: for a name, the certificate and whether the client must show one.
+//! The TLS data of a snapshot: for each name, the certificate and whether the client must present one.
 //!
-//! The certificate is that of the best domain that has one, so that `*.example.com` serves for the domains below it
-//! too; client certificates are asked for by the domain that will take the requests, and by no other.
+//! The certificate comes from the best matching domain that has one, so a certificate for `*.example.com` also serves
+//! the domains below it. Client certificates are requested only by the domain that will get the requests.
 
+#[cfg(feature = "tls")]
+mod clients;
 #[cfg(feature = "tls")]
 mod handshake;
 
@@ -13,19 +15,19 @@ pub(super) use handshake::Mutual;
 #[cfg(feature = "tls")]
 pub use handshake::{DomainTls, Handshake, Served, TlsError};
 
-/// How a domain wants to be reached; most domains do not mind.
+/// The access rules of a domain. Most domains have none.
 #[derive(Debug)]
 pub struct Access {
-    /// Plain HTTP is sent to `https`.
+    /// Whether plain HTTP is redirected to `https`.
     pub redirect_https: bool,
-    /// Clients are asked for a certificate.
+    /// Set if clients are asked for a certificate.
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
-/// That a domain asks clients for certificates. Another one when authorities change: a connection was let in by the
-/// one that its handshake met, and is known by its address.
+/// The client authentication of a domain. It is identified by its address: when the authorities change, there is a new
+/// one, and connections that were accepted with the old one are no longer valid for the domain.
 #[derive(Debug)]
 pub struct ClientAuth {
-    /// Clients without a certificate are refused.
+    /// Whether clients without a certificate are rejected.
     pub required: bool,
 }

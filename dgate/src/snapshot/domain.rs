@@ -1,30 +1,30 @@
-//! From the host of a request to the domain that takes it.
+//! Finds the domain for the host of a request.
 //!
-//! | pattern | takes | leaves |
+//! | pattern | matches | does not match |
 //! | --- | --- | --- |
 //! | `api.example.com` | that host | |
-//! | `*.example.com` | `a.example.com`, `a.b.example.com` | `example.com`: the dot is a dot |
+//! | `*.example.com` | `a.example.com`, `a.b.example.com` | `example.com`, because of the dot |
 //! | `api.*` | `api.test`, `api.co.uk` | `xapi.test` |
 //! | `*shop*` | `myshop.test`, `shop` | |
 //! | `/^x[0-9]\.test$/` | `x1.test` | `xy.test` |
-//! | `*` | every host, and none at all | |
+//! | `*` | every host, and requests without one | |
 //!
-//! The highest priority wins, then exact before wildcard before regex, then the longest pattern,
-//! then the first key. Matching ignores case, the port, a trailing dot and the brackets of an
-//! IPv6 address; a `*` may span labels and may be empty.
+//! The pattern with the highest priority wins, then exact before wildcard before regex, then the longest pattern, then
+//! the first key. Matching ignores case, the port, a trailing dot and the brackets of IPv6 addresses. A `*` matches any
+//! text, including dots and the empty text.
 
 use std::collections::HashMap;
 
 pub use crate::resource::pattern::host::DomainPattern;
 use crate::resource::pattern::host::{Kind, plain};
 
-/// All the patterns of a snapshot.
+/// All domain patterns of a snapshot.
 ///
-/// A lookup is one hash for the exact hosts of each priority in use, and a walk over the wildcards
-/// and regexes of that priority. It allocates only for a host that is not in lower case.
+/// A lookup costs one hash for the exact hosts of each priority, and a scan of the wildcards and regexes of that
+/// priority. It allocates only if the host has upper-case letters.
 #[derive(Debug)]
 pub struct DomainTable<T> {
-    /// The highest priority first.
+    /// Highest priority first.
     levels: Vec<Level>,
     values: Vec<T>,
 }
@@ -45,11 +45,11 @@ struct Level {
 }
 
 impl<T> DomainTable<T> {
-    /// Builds the table from patterns, each with its priority, the key of its domain (for
-    /// conflicts and as the last resort of order) and what a match yields.
+    /// Builds the table. Each entry has a pattern, its priority, the key of its domain (for conflicts and as the last
+    /// criterion of the order), and the value of a match.
     ///
     /// # Errors
-    /// Every pattern that two keys have at the same priority. One key may repeat itself.
+    /// Every pattern that two keys have at the same priority. One key may repeat a pattern.
     pub fn build(
         mut entries: Vec<(DomainPattern, i32, String, T)>,
     ) -> Result<Self, Vec<DomainConflict>> {
@@ -62,8 +62,8 @@ impl<T> DomainTable<T> {
                 .then_with(|| a_key.cmp(b_key))
         });
         let mut conflicts = Vec::new();
-        // Sorted, equal patterns are neighbours; the key decides only between them and, among
-        // patterns of one length, the table below.
+        // After sorting, equal patterns are next to each other. The key decides only between equal patterns, and below
+        // among patterns with the same length.
         for pair in entries.windows(2) {
             let [(a, a_priority, first, _), (b, b_priority, second, _)] = pair else {
                 continue;
@@ -112,27 +112,30 @@ impl<T> DomainTable<T> {
         Ok(table)
     }
 
-    /// What the best matching pattern yields, for a host as it stands in a request: with or
-    /// without port, in any case.
+    /// The value of the best matching pattern. The host may have a port and any case, as in a request.
     pub fn find(&self, host: &str) -> Option<&T> {
+        self.find_if(host, |_| true)
+    }
+
+    /// The value of the best matching pattern that is accepted.
+    pub(super) fn find_if(&self, host: &str, accepted: impl Fn(&T) -> bool) -> Option<&T> {
         if self.levels.is_empty() {
             return None;
         }
         let host = plain(host);
-        let index = self.levels.iter().find_map(|level| {
-            let exact = level.exact.get(&*host).copied();
+        let value = |index: &usize| self.values.get(*index).filter(|value| accepted(value));
+        self.levels.iter().find_map(|level| {
+            let exact = level.exact.get(&*host).and_then(value);
             exact.or_else(|| {
-                let mut patterns = level.patterns.iter();
-                patterns
-                    .find(|(pattern, _)| pattern.takes(&host))
-                    .map(|(_, index)| *index)
+                let patterns = level.patterns.iter();
+                let mut taking = patterns.filter(|(pattern, _)| pattern.takes(&host));
+                taking.find_map(|(_, index)| value(index))
             })
-        })?;
-        self.values.get(index)
+        })
     }
 }
 
-/// One pattern at one priority in two domains.
+/// The same pattern at the same priority in two domains.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "domains `{first}` and `{second}` have the same pattern `{pattern}` at priority {priority}"
@@ -142,7 +145,7 @@ pub struct DomainConflict {
     pub pattern: String,
     /// The priority of both.
     pub priority: i32,
-    /// The key that comes first in order.
+    /// The first key in sort order.
     pub first: String,
     /// The other key.
     pub second: String,
@@ -165,7 +168,7 @@ mod tests {
     }
 
     fn check(patterns: &[(&'static str, i32, &'static str)], hosts: &[(&str, &str)]) {
-        // The order in which they are declared never matters.
+        // The order of the declaration does not matter.
         for turn in 0..patterns.len() {
             let mut turned = patterns.to_vec();
             turned.rotate_left(turn);
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_stand_at_the_start_the_end_or_both() {
+    fn wildcards_match_at_the_start_the_end_or_both() {
         check(
             &[
                 ("left", 0, "*.example.com"),
@@ -323,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_and_where() {
+    fn errors_name_the_pattern_and_both_domains() {
         for (text, column, problem) in [
             ("", 1, "empty pattern"),
             ("a b.test", 2, "space"),

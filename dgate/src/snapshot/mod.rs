@@ -1,39 +1,54 @@
-//! What is compiled and live: floor 7. A [`Snapshot`] is immutable; a request loads the current one once.
-//! Nothing here writes, and the router never waits.
+//! The compiled configuration. Floor 7. A [`Snapshot`] is immutable, and each request loads the current one once.
+//! Nothing in this module writes, and the router never waits.
 
 pub mod certificates;
 mod compile;
 pub mod domain;
+pub(crate) mod extractors;
+mod meaning;
 pub mod router;
+pub(crate) mod split;
 mod stack;
 
 pub use crate::resource::pattern::{matcher, path};
+pub(crate) use compile::Unfit;
 pub use compile::{Compiler, Globals, Problem, ProblemKind, Warning};
 
+use crate::resource::pattern::reading;
 use arc_swap::ArcSwap;
 use certificates::Access;
+use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
-use dgate_core::{Pipeline, Request};
+use dgate_core::layer::body_limit;
+use dgate_core::plugin::Plugged;
+use dgate_core::{Error, Exchange, Pipeline, Request};
 use domain::DomainTable;
-use http::Uri;
-use router::{Found, Lookup, Methods, Router};
+use http::{Method, Uri, header};
+use meaning::{Dots, Guards};
+use router::{Lookup, Match, Methods, Router};
+use split::Split;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Everything that a request needs to find its way, compiled from one revision. The default one knows no way.
+/// The compiled configuration of one revision, in which requests find their routes. The default has no routes.
 #[derive(Default)]
 pub struct Snapshot {
     revision: u64,
     domains: DomainTable<Site>,
-    /// Where a host goes that no domain takes.
+    /// The namespace for hosts without a domain.
     fallback: Option<Site>,
-    /// The domains that have a certificate.
+    /// The domains with a certificate.
     #[cfg(feature = "tls")]
     certificates: DomainTable<Arc<certificates::DomainTls>>,
     kept: compile::Kept,
+    /// The candidates of rollouts, sorted by the address of their live table.
+    splits: Vec<Arc<Split>>,
+    /// The rollouts whose candidates cannot serve requests, by id.
+    pub(crate) unfit: BTreeMap<u64, Unfit>,
 }
 
-/// Where a host leads.
+/// The namespace of a host, with the access rules of its domain.
 pub struct Site {
     table: Arc<Table>,
     access: Option<Arc<Access>>,
@@ -45,25 +60,50 @@ pub struct Site {
 struct Table {
     router: Router<Arc<Route>>,
     routes: Vec<Arc<Route>>,
+    /// The plugins that decide alone, of the namespace or global, for errors of requests without a route.
+    first: Vec<Plugged>,
 }
 
 /// A compiled route.
 pub struct Route {
-    /// What hooks and logs may know of it.
+    /// The part for hooks and logs.
     pub info: Arc<RouteInfo>,
     /// Its stack.
     pub pipeline: Pipeline,
-    /// Largest request body; `None` when the gateway's limit counts.
+    /// Maximum size of a request body. `None`: the gateway's limit applies.
     pub max_body: Option<u64>,
+    /// The plugins that decide alone. They are the outermost part of the stack.
+    first: Vec<Plugged>,
+    /// The prefixes that `strip_path` removes. All have the same number of segments.
+    prefixes: Arc<[Box<str>]>,
+    /// `None` for a route of the program.
+    guards: Option<Guards>,
+    parts: stack::Parts,
 }
 
-/// Where a request goes.
+impl Route {
+    /// Limits a request body. The error names the field that applies to this route.
+    pub(crate) fn limit_body(&self, req: &mut Request, limit: u64) -> Result<(), Error> {
+        let field = match self.info.max_body {
+            Some(_) => "`max_body` of the route",
+            None => "`proxy.limits.max_body`",
+        };
+        body_limit::apply_named(req, limit, field)
+    }
+
+    /// Responds to an error that occurred before the stack, through the plugins that decide alone.
+    pub(crate) fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
+        stack::refuse(&self.first, error)
+    }
+}
+
+/// The result of routing.
 pub enum Routed {
-    /// To a route.
+    /// A route matches.
     Route(Arc<Route>, Params),
-    /// The path is known, the method is not.
+    /// A route matches the path, but not the method.
     MethodNotAllowed(Methods),
-    /// Nowhere.
+    /// No route matches.
     NotFound,
 }
 
@@ -73,17 +113,48 @@ impl Snapshot {
         self.revision
     }
 
-    /// What looks wrong in what was compiled.
+    /// Warnings about the configuration.
     pub fn warnings(&self) -> impl Iterator<Item = &Warning> {
         self.kept.warnings()
     }
 
-    /// Where a host leads; nowhere when no domain takes it and there is no namespace `default`.
+    /// Warnings about the candidate of a rollout, or else about the live version.
+    pub(crate) fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
+        let split = self.splits().find(|s| Some(s.rollout.id) == rollout);
+        split.map_or(&self.kept, |split| &split.kept).warnings()
+    }
+
+    /// The modules without hooks on the routes of a rollout's candidate, or else of the live version.
+    pub(crate) fn hookless(&self, rollout: Option<u64>) -> &[compile::Hookless] {
+        let split = self.splits().find(|s| Some(s.rollout.id) == rollout);
+        &split.map_or(&self.kept, |split| &split.kept).hookless
+    }
+
+    /// The candidates of all rollouts.
+    pub(crate) fn splits(&self) -> impl Iterator<Item = &Arc<Split>> {
+        self.splits.iter()
+    }
+
+    /// The candidate for a namespace, if it has a rollout.
+    pub(crate) fn split(&self, site: &Site) -> Option<&Arc<Split>> {
+        let live = |split: &Arc<Split>| Arc::as_ptr(&split.live);
+        let at = self
+            .splits
+            .binary_search_by_key(&Arc::as_ptr(&site.table), live);
+        self.splits.get(at.ok()?)
+    }
+
+    /// The consumers of a namespace, if it has some.
+    pub fn consumers(&self, namespace: &str) -> Option<&Arc<Consumers>> {
+        self.kept.consumers_of(namespace)
+    }
+
+    /// The namespace for a host. `None` if no domain matches and there is no namespace `default`.
     pub fn site(&self, host: &str) -> Option<&Site> {
         self.domains.find(host).or(self.fallback.as_ref())
     }
 
-    /// Finds the route of a request, however its domain wants to be reached.
+    /// Finds the route of a request, without checking the access rules of its domain.
     pub fn route(&self, host: &str, req: &mut Request) -> Routed {
         self.site(host)
             .map_or(Routed::NotFound, |site| site.route(req))
@@ -100,38 +171,169 @@ impl Site {
         }
     }
 
-    /// How its domain wants to be reached, when it minds.
+    /// The access rules of its domain, if there are any.
     pub fn access(&self) -> Option<&Access> {
         self.access.as_deref()
     }
 
-    /// Finds the route of a request. A path with dot segments is replaced by the normalized one, so that
-    /// nothing climbs out of a service's base path.
+    /// Responds to an error of a request without a route, through the plugins that decide alone.
+    pub(crate) fn refuse(&self, error: Error) -> Result<Pipeline, Error> {
+        stack::refuse(&self.table.first, error)
+    }
+
+    /// Finds the route of a request. Ambiguous paths have none.
     pub fn route(&self, req: &mut Request) -> Routed {
-        let path = path::normalize(req.uri().path());
-        let lookup = Lookup {
-            method: req.method(),
-            path: &path,
-            headers: req.headers(),
-            query: req.uri().query(),
-        };
-        let (route, params) = match self.table.router.find(&lookup) {
-            Found::Route { value, params } => {
-                let params = params
-                    .iter()
-                    .map(|(name, text)| ((*name).to_owned(), path::decode(text).into_owned()))
-                    .collect();
-                (value.clone(), params)
-            }
-            Found::MethodNotAllowed(methods) => return Routed::MethodNotAllowed(methods),
-            Found::NotFound => return Routed::NotFound,
-        };
-        if let Cow::Owned(normal) = path
-            && path::has_dot_segments(req.uri().path())
-        {
-            replace_path(req, &normal);
+        let ctx = Exchange::ensure(req);
+        self.resolve(&ctx, req).unwrap_or(Routed::NotFound)
+    }
+
+    /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and the exchange stores
+    /// the original one.
+    ///
+    /// # Errors
+    /// The path is ambiguous, and one interpretation leads to a protected route.
+    pub(crate) fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Routed, Error> {
+        let found = self.look(ctx, req);
+        let (routed, seen) = found.inspect_err(|error| {
+            // At this level, since the client does not learn which other route is meant.
+            let reason = error.cause_text().unwrap_or_default();
+            tracing::info!(
+                exchange.id = ctx.id(),
+                path = req.uri().path(),
+                reason,
+                "the path is ambiguous"
+            );
+        })?;
+        if let Some(seen) = seen {
+            replace_path(req, &seen);
         }
-        Routed::Route(route, params)
+        Ok(routed)
+    }
+
+    /// Like [`resolve`](Self::resolve), but also returns the path for hooks if it differs from that of the request.
+    fn look(&self, ctx: &Exchange, req: &Request) -> Result<(Routed, Option<String>), Error> {
+        let sent = req.uri().path();
+        let plain = path::is_plain(sent);
+        let normal = match plain {
+            true => Cow::Borrowed(sent),
+            false if reading::is_ambiguous(sent) => {
+                let reason = "servers read `..` after `//`, and `..;`, in different ways";
+                let detail = "send it without `..` segments";
+                return Err(meaning::refused(detail, reason.to_owned()));
+            }
+            false => path::normalize(sent),
+        };
+        let lookup = lookup(req, &normal);
+        let found = match self.table.preflight(&lookup) {
+            Some(found) => found,
+            None => match self.table.find(&lookup, lookup.path) {
+                Ok(found) => found,
+                Err(allow) if allow.is_empty() => return Ok((Routed::NotFound, None)),
+                Err(allow) => return Ok((Routed::MethodNotAllowed(allow), None)),
+            },
+        };
+        let dots = match plain {
+            true => None,
+            false => meaning::judge(&self.table, sent, &lookup, &found)?,
+        };
+        let seen = found.value.spell(ctx, sent, &normal, dots);
+        let params = found.params.iter();
+        let params = params
+            .map(|(name, text)| ((*name).to_owned(), path::decode(text).into_owned()))
+            .collect();
+        Ok((Routed::Route(found.value.clone(), params), seen))
+    }
+}
+
+impl Table {
+    /// The route of a request, without the checks for ambiguous paths.
+    fn route_of(&self, req: &Request) -> Option<&Arc<Route>> {
+        let normal = match req.uri().path() {
+            plain if path::is_plain(plain) => Cow::Borrowed(plain),
+            other => path::normalize(other),
+        };
+        let lookup = lookup(req, &normal);
+        let found = self
+            .preflight(&lookup)
+            .or_else(|| self.find(&lookup, &normal).ok());
+        found.map(|found| found.value)
+    }
+
+    /// The route for this request with another path, or the methods that are supported there.
+    fn find<'t, 'p>(
+        &'t self,
+        request: &Lookup<'_>,
+        path: &'p str,
+    ) -> Result<Match<'t, 'p, Arc<Route>>, Methods> {
+        let admitted = |m: &matcher::Matchers, _: &_| m.matches(request.headers, request.query);
+        self.router.search(request.method, path, admitted)
+    }
+
+    /// The route for a CORS preflight, if a plugin of that route responds. It is the route of the later request, of
+    /// which only the method and the names of headers are known.
+    fn preflight<'t, 'p>(&'t self, lookup: &Lookup<'p>) -> Option<Match<'t, 'p, Arc<Route>>> {
+        if lookup.method != Method::OPTIONS || !lookup.headers.contains_key(header::ORIGIN) {
+            return None;
+        }
+        let method = lookup.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
+        let method = Method::from_bytes(method.as_bytes()).ok()?;
+        let mut found = [true, false].into_iter().filter_map(|certain| {
+            let admitted =
+                |m: &matcher::Matchers, _: &_| m.may_match(lookup.headers, lookup.query, certain);
+            self.router.search(&method, lookup.path, admitted).ok()
+        });
+        found.next().filter(|found| !found.value.first.is_empty())
+    }
+}
+
+impl Route {
+    /// The path for hooks if it differs from the `sent` one: without dot segments, and with the prefix for `strip_path`
+    /// as declared.
+    fn spell(
+        &self,
+        ctx: &Exchange,
+        sent: &str,
+        normal: &str,
+        dots: Option<Dots>,
+    ) -> Option<String> {
+        let Some(dots) = dots else {
+            if self.prefixes.is_empty() || self.below_prefix(sent).is_some() {
+                return None;
+            }
+            let seen = reading::with_normal_start(sent, self.prefix_segments());
+            return Some(seen.into_owned());
+        };
+        let segments = self.prefix_segments();
+        let seen = reading::with_normal_start(normal, segments).into_owned();
+        let sent = reading::with_normal_start(sent, segments);
+        let below = match segments {
+            0 => Some(&*sent),
+            _ => self.below_prefix(&sent),
+        };
+        let climbs = below.is_none_or(reading::climbs);
+        // After the prefix was removed, the rest of the path must not lead above it.
+        if dots == Dots::Named && (segments == 0 || !climbs) {
+            ctx.set_spelling(&seen, &sent, climbs);
+        }
+        Some(seen)
+    }
+
+    fn prefix_segments(&self) -> usize {
+        self.prefixes.first().map_or(0, |p| p.matches('/').count())
+    }
+
+    fn below_prefix<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let mut below = self.prefixes.iter().filter_map(|p| path.strip_prefix(&**p));
+        below.find(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+fn lookup<'a>(req: &'a Request, path: &'a str) -> Lookup<'a> {
+    Lookup {
+        method: req.method(),
+        path,
+        headers: req.headers(),
+        query: req.uri().query(),
     }
 }
 
@@ -145,5 +347,5 @@ fn replace_path(req: &mut Request, path: &str) {
     *req.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
 }
 
-/// The snapshot in force.
+/// The current snapshot.
 pub type Current = Arc<ArcSwap<Snapshot>>;

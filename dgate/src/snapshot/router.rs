@@ -1,22 +1,21 @@
-//! From a request to its route: a trie of path segments, with methods, headers and query at the
-//! ends of it.
+//! Finds the route for a request with a trie of path segments. Its leaves check the methods, headers and query.
 //!
-//! | what decides | first |
+//! | criterion | first |
 //! | --- | --- |
-//! | `priority`, over all | the higher |
+//! | `priority`, before everything else | the higher |
 //! | then segment by segment | `users`, then `{a}-{b}` (more literal characters first), `{id}`, `*`, `{*rest}` and `**` |
-//! | on an equal path | more matchers, explicit methods before all methods, `{*rest}` before `**`, the name |
+//! | for equal paths | more matchers, explicit methods before all methods, `{*rest}` before `**`, the name |
 //!
-//! A route whose method, headers or query do not match is passed by, and the next wider one is
-//! asked. That is why this is no `matchit`: it yields one candidate for a path, and we may need
-//! the second, or the same path at another priority.
+//! Repeated slashes count as one, except in the rest of a path, which is kept as sent.
+//!
+//! If the method, headers or query of a route do not match, the next wider route is checked. That is why this does not
+//! use `matchit`, which returns only one candidate per path.
 //!
 //! # Bound
-//! A lookup is one walk in the order of precedence. It takes each node of the trie at most once,
-//! since a node has one parent, and drops whole branches whose priorities can't win any more.
-//! Static segments are one hash each, so in the common case the time grows with the segments of
-//! the path and not with the routes. What is linear: segments with literal parts and parameters
-//! (`{a}-{b}`) below one node, and routes on one path that only matchers or methods tell apart.
+//! A lookup is one traversal in the order of precedence. It visits each node at most once and skips branches whose
+//! priority is too low. Static segments cost one hash each, so usually the time depends on the number of segments and
+//! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
+//! in the number of routes for the same path that differ only in matchers or methods.
 
 mod methods;
 #[cfg(test)]
@@ -34,42 +33,42 @@ use super::matcher::Matchers;
 pub use crate::resource::pattern::route::Pattern;
 use crate::resource::pattern::route::{Mixed, Rest, Segment};
 
-/// Conflicts [`Router::build`] reports at most; a thousand equal routes have half a million.
+/// Maximum number of conflicts that [`Router::build`] reports. A thousand equal routes have half a million.
 const MAX_CONFLICTS: usize = 1000;
 
-/// The root is made by [`Router::build`] before anything else.
+/// [`Router::build`] creates the root first.
 const ROOT: usize = 0;
 
-/// All the routes of a namespace.
+/// The routes of a namespace.
 #[derive(Debug, Clone)]
 pub struct Router<T> {
     nodes: Vec<Node>,
     routes: Vec<Route<T>>,
 }
 
-/// One path of a route. A route with several paths is several entries with one value.
+/// One path of a route. A route with several paths has several entries with the same value.
 #[derive(Debug, Clone)]
 pub struct Entry<T> {
-    /// The route's name, for conflicts and as the last resort of order.
+    /// The route's name, for conflicts and as the last criterion of the order.
     pub name: String,
     /// The path.
     pub pattern: Pattern,
-    /// Higher wins over all precedence of paths.
+    /// A higher priority takes precedence over all path rules.
     pub priority: i32,
-    /// The methods the route takes.
+    /// The methods of the route.
     pub methods: Methods,
     /// Conditions on headers and query.
     pub matchers: Matchers,
-    /// What a match yields.
+    /// The value of a match.
     pub value: T,
 }
 
-/// What the router looks at.
+/// The parts of a request that the router uses.
 #[derive(Clone, Copy)]
 pub struct Lookup<'p> {
     /// The method.
     pub method: &'p Method,
-    /// The path as [`normalize`](super::path::normalize) makes it.
+    /// The path after [`normalize`](super::path::normalize).
     pub path: &'p str,
     /// The headers.
     pub headers: &'p HeaderMap,
@@ -77,38 +76,46 @@ pub struct Lookup<'p> {
     pub query: Option<&'p str>,
 }
 
-/// What came of a lookup.
+/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found<'r, 'p, T> {
-    /// This route takes the request.
+    /// A route matches the request.
     Route {
         /// The entry's value.
         value: &'r T,
         /// The parameters of the path.
         params: Params<'r, 'p>,
     },
-    /// Routes have this path, and their matchers hold, but none takes the method. These are
-    /// the methods they take.
+    /// Routes match the path, headers and query, but not the method. Contains their methods.
     MethodNotAllowed(Methods),
-    /// No route has this path.
+    /// No route matches the path.
     NotFound,
 }
 
-/// Names and values of parameters in the order of the path. The values are as in the normalized
-/// path, still encoded: [`decode`](super::path::decode) them where they are read.
+/// Names and values of path parameters, in the order of the path. The values are still encoded; use
+/// [`decode`](super::path::decode).
 pub type Params<'r, 'p> = SmallVec<[(&'r str, &'p str); 4]>;
 
-/// Two routes that take the same requests, so that none of the rules puts one first.
+/// A matching route.
+#[derive(Debug)]
+pub(super) struct Match<'r, 'p, T> {
+    pub(super) value: &'r T,
+    pub(super) params: Params<'r, 'p>,
+    /// The rest of the path, if the route ends in `**` or a rest parameter.
+    pub(super) rest: Option<&'p str>,
+}
+
+/// Two routes that match the same requests with the same precedence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "routes `{name}` ({path}) and `{other_name}` ({other_path}) take the same requests at the same priority"
+    "routes `{name}` ({path}) and `{other_name}` ({other_path}) match the same requests at the same priority"
 )]
 pub struct Conflict {
-    /// The route that comes first by name.
+    /// The first route by name.
     pub name: String,
-    /// Its path, as written.
+    /// Its path as written.
     pub path: String,
-    /// The other route; the same one if two of its paths differ only in names of parameters.
+    /// The other route. It is the same one if two of its paths differ only in the names of parameters.
     pub other_name: String,
     /// The path of the other route, as written.
     pub other_path: String,
@@ -124,8 +131,8 @@ struct Route<T> {
     value: T,
 }
 
-/// What can follow a place in a path. Lists hold places in [`Router::routes`] or, for children,
-/// in [`Router::nodes`], each in the order in which they are asked.
+/// The possible continuations of a path. The lists contain indexes of [`Router::routes`] or, for children, of
+/// [`Router::nodes`], in the order in which they are checked.
 #[derive(Debug, Clone, Default)]
 struct Node {
     statics: HashMap<String, usize, BuildHasherDefault<Fnv>>,
@@ -134,7 +141,7 @@ struct Node {
     star: Option<usize>,
     ends: Vec<usize>,
     rests: Vec<usize>,
-    /// The highest priority here and below.
+    /// The highest priority in this node and its descendants.
     priority: Option<i32>,
 }
 
@@ -142,17 +149,17 @@ impl<T> Router<T> {
     /// Builds the trie.
     ///
     /// # Errors
-    /// Each pair of routes that nothing tells apart: the same path but for names of parameters,
-    /// the same priority and matchers, and a method in common that both name or neither does
-    /// (explicit methods go before all methods). At most 1,000 are reported.
-    /// A route that gives the very same path twice is no conflict; the second is left out.
+    /// Each pair of routes with equal precedence: the same path except for the names of parameters, the same priority
+    /// and matchers, and a common method that either both or neither declare explicitly. At most 1,000 are reported. A
+    /// route that repeats a path is not a conflict; the repetition is ignored. Paths that differ only in repeated
+    /// slashes are not a conflict either, and the one with the repeated slashes comes last.
     pub fn build(mut entries: Vec<Entry<T>>) -> Result<Self, Vec<Conflict>> {
-        // Filled in this order, the lists of the nodes are in the order of precedence.
+        // Inserting in this order also puts the lists of the nodes in the order of precedence.
         entries.sort_by(|a, b| {
             let order = |entry: &Entry<T>| {
                 let explicit = !entry.methods.is_all();
                 let more = Reverse((entry.priority, entry.matchers.count(), explicit));
-                (more, entry.pattern.rest)
+                (more, entry.pattern.rest, entry.pattern.doubled)
             };
             let names = || (&a.name, a.pattern.as_str()).cmp(&(&b.name, b.pattern.as_str()));
             order(a).cmp(&order(b)).then_with(names)
@@ -161,7 +168,7 @@ impl<T> Router<T> {
             nodes: vec![Node::default()],
             routes: Vec::new(),
         };
-        // Entries that only their methods may tell apart.
+        // Entries that may differ only in their methods.
         let mut alike: HashMap<_, Vec<&Entry<T>>> = HashMap::new();
         let mut conflicts = Vec::new();
         let mut repeated = Vec::new();
@@ -181,7 +188,11 @@ impl<T> Router<T> {
             };
             let mut overlapping = group
                 .iter()
-                .filter(|other| other.methods.overlaps(&entry.methods));
+                .filter(|other| other.methods.overlaps(&entry.methods))
+                .filter(|other| {
+                    let doubled = entry.pattern.doubled || other.pattern.doubled;
+                    !doubled || entry.name == other.name || entry.pattern == other.pattern
+                });
             if overlapping.clone().any(|other| is_same(&other)) {
                 repeated.push(index);
                 continue;
@@ -224,34 +235,51 @@ impl<T> Router<T> {
         Ok(router)
     }
 
-    /// The route that takes a request.
+    /// Finds the route for a request.
     ///
-    /// Allocates nothing as long as a path yields at most four parameters, but for escapes in a
-    /// query that a matcher reads, and for a passed-by route with methods of its own invention.
+    /// Does not allocate, except for more than four path parameters, for escapes in a query that a matcher reads, and
+    /// for skipped routes with non-standard methods.
     pub fn find<'r, 'p>(&'r self, request: &Lookup<'p>) -> Found<'r, 'p, T> {
-        // `OPTIONS *` is about the server and no route's.
-        let Some(path) = request.path.strip_prefix('/') else {
-            return Found::NotFound;
+        let admitted = |m: &Matchers, _: &T| m.matches(request.headers, request.query);
+        match self.search(request.method, request.path, admitted) {
+            Ok(Match { value, params, .. }) => Found::Route { value, params },
+            Err(allow) if allow.is_empty() => Found::NotFound,
+            Err(allow) => Found::MethodNotAllowed(allow),
+        }
+    }
+
+    /// The first route in the order of precedence that matches the path and the method and is `admitted`.
+    ///
+    /// # Errors
+    /// The methods of admitted routes that match only the path.
+    pub(super) fn search<'r, 'p>(
+        &'r self,
+        method: &Method,
+        path: &'p str,
+        admitted: impl Fn(&Matchers, &T) -> bool,
+    ) -> Result<Match<'r, 'p, T>, Methods> {
+        // `OPTIONS *` applies to the server and not to a route.
+        let Some(path) = path.strip_prefix('/') else {
+            return Err(Methods::default());
         };
         let mut search = Search {
             router: self,
-            request,
+            method,
+            admitted,
             values: SmallVec::new(),
             found: None,
             allow: Methods::default(),
         };
         search.walk(ROOT, Some(path));
-        match search.found {
-            Some((route, params)) => Found::Route {
-                value: &route.value,
-                params,
-            },
-            None if search.allow.is_empty() => Found::NotFound,
-            None => Found::MethodNotAllowed(search.allow),
-        }
+        let (route, params, rest) = search.found.ok_or(search.allow)?;
+        Ok(Match {
+            value: &route.value,
+            params,
+            rest,
+        })
     }
 
-    /// Makes the nodes of a path and returns the last one.
+    /// Creates the nodes of a path and returns the last one.
     fn insert(&mut self, pattern: &Pattern, priority: i32) -> usize {
         let mut at = ROOT;
         for segment in &pattern.segments {
@@ -285,25 +313,28 @@ impl<T> Router<T> {
     }
 }
 
-/// One lookup under way.
-struct Search<'r, 'p, 's, T> {
+/// A running lookup.
+struct Search<'r, 'p, 's, T, A> {
     router: &'r Router<T>,
-    request: &'s Lookup<'p>,
-    /// The values of the parameters above the node at hand.
+    method: &'s Method,
+    admitted: A,
+    /// The values of the parameters above the current node.
     values: SmallVec<[&'p str; 4]>,
-    found: Option<(&'r Route<T>, Params<'r, 'p>)>,
+    /// The route with its parameters and the rest of the path.
+    found: Option<(&'r Route<T>, Params<'r, 'p>, Option<&'p str>)>,
     allow: Methods,
 }
 
-impl<'p, T> Search<'_, 'p, '_, T> {
-    /// Asks a node and all below it. `left` is the path after the slash that follows the node,
-    /// `None` if the path ends here.
+impl<'p, T, A: Fn(&Matchers, &T) -> bool> Search<'_, 'p, '_, T, A> {
+    /// Checks a node and its descendants. `left` is the path after the slash that follows the node, or `None` if the
+    /// path ends here.
     fn walk(&mut self, node: usize, left: Option<&'p str>) {
         let node = &self.router.nodes[node];
         if !self.can_win(node.priority) {
             return;
         }
         if let Some(left) = left {
+            let left = without_slashes(left);
             let (segment, left) = match left.find('/') {
                 Some(at) => (&left[..at], Some(&left[at + 1..])),
                 None => (left, None),
@@ -311,7 +342,7 @@ impl<'p, T> Search<'_, 'p, '_, T> {
             if let Some(child) = node.statics.get(segment) {
                 self.walk(*child, left);
             }
-            // Nothing but its like takes an empty segment.
+            // Only an empty segment in the route matches an empty segment.
             if !segment.is_empty() {
                 let mark = self.values.len();
                 for (mixed, child) in &node.mixed {
@@ -335,7 +366,8 @@ impl<'p, T> Search<'_, 'p, '_, T> {
         self.ask(&node.rests, left);
     }
 
-    /// Takes the first route that may win and whose conditions hold. `tail` is what a rest takes.
+    /// Takes the first route that takes precedence and whose conditions match. `tail` is the value for a rest
+    /// parameter.
     fn ask(&mut self, routes: &[usize], tail: Option<&'p str>) {
         for &route in routes {
             let route = &self.router.routes[route];
@@ -344,40 +376,46 @@ impl<'p, T> Search<'_, 'p, '_, T> {
             }
             let named = match route.rest {
                 Some(Rest::Named) => match tail {
-                    None | Some("") => continue,
-                    tail => tail,
+                    Some(tail) if !without_slashes(tail).is_empty() => Some(tail),
+                    _ => continue,
                 },
                 Some(Rest::Any) | None => None,
             };
-            if !route
-                .matchers
-                .matches(self.request.headers, self.request.query)
-            {
+            if !(self.admitted)(&route.matchers, &route.value) {
                 continue;
             }
-            if route.methods.contains(self.request.method) {
+            if route.methods.contains(self.method) {
                 let names = route.names.iter().map(String::as_str);
                 let params = names
                     .zip(self.values.iter().copied().chain(named))
                     .collect();
-                self.found = Some((route, params));
+                let rest = route.rest.map(|_| tail.unwrap_or_default());
+                self.found = Some((route, params, rest));
                 return;
             }
             self.allow.extend_from(&route.methods);
         }
     }
 
-    /// Whether something of this priority goes before what was found: the walk is in the order
-    /// of precedence, so it must be higher.
+    /// Whether a route with this priority would replace the one found so far. The traversal is in the order of
+    /// precedence, so the priority must be higher.
     fn can_win(&self, priority: Option<i32>) -> bool {
         self.found
             .as_ref()
-            .is_none_or(|(found, _)| priority > Some(found.priority))
+            .is_none_or(|(found, ..)| priority > Some(found.priority))
     }
 }
 
-/// FNV-1a. A few times faster than the standard hash on segments; clients only look up, and who
-/// could fill the table to make it slow may configure the gateway anyway.
+/// The path from its next segment on.
+fn without_slashes(mut path: &str) -> &str {
+    while let Some(left) = path.strip_prefix('/') {
+        path = left;
+    }
+    path
+}
+
+/// FNV-1a, which is several times faster than the standard hash for path segments. It need not be safe against attacks,
+/// because only administrators can fill the table.
 #[derive(Debug, Clone, Copy)]
 struct Fnv(u64);
 

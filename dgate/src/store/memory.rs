@@ -1,4 +1,5 @@
-//! [`MemoryStore`]: a [`Store`] that forgets everything at exit, for gateways without `storage` and for tests.
+//! [`MemoryStore`]: a [`Store`] that loses its content when the process ends. For gateways without `storage` and for
+//! tests.
 
 use super::{Batch, Store, StoreError, Visit};
 use parking_lot::RwLock;
@@ -8,26 +9,26 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The most bytes of keys and values unless the caller says otherwise: what modules write must not take all memory.
+/// Default for the maximum size of all keys and values in bytes, so that writes of modules cannot use up the memory.
 const LIMIT: usize = 1 << 30;
 
-/// A sorted map behind a lock. `sync` has nothing to do.
+/// A sorted map with a lock. `sync` does nothing.
 #[derive(Debug)]
 pub struct MemoryStore {
-    /// `None` once it is closed.
+    /// `None` after it was closed.
     map: RwLock<Option<Map>>,
     limit: usize,
-    /// Bytes of keys and values; written under the lock.
+    /// Size of all keys and values in bytes. Written under the lock.
     bytes: AtomicUsize,
 }
 
 impl MemoryStore {
-    /// Empty, for up to 1 GiB.
+    /// An empty store for up to 1 GiB.
     pub fn new() -> Self {
         Self::with_limit(LIMIT)
     }
 
-    /// Empty, for up to this many bytes of keys and values.
+    /// An empty store with this maximum size of all keys and values.
     pub fn with_limit(limit: usize) -> Self {
         Self {
             map: RwLock::new(Some(Map::new())),
@@ -81,7 +82,7 @@ impl Store for MemoryStore {
             bytes += value.map_or(0, |value| weight(value.len()));
             bytes -= map.get(key).map_or(0, |old| weight(old.len()));
         }
-        // What makes room is taken also when there is too little.
+        // Writes that reduce the size are accepted even above the limit.
         if bytes > self.limit && bytes > used {
             return Err(StoreError::Full {
                 path: "memory".into(),
@@ -109,7 +110,7 @@ impl Store for MemoryStore {
     }
 }
 
-/// A range whose end lies before its start is empty here, where `BTreeMap::range` panics.
+/// A range that ends before its start is empty. `BTreeMap::range` would panic.
 fn range<'a>(
     map: &'a Map,
     from: &[u8],
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_one_refuses_what_grows_it_and_takes_what_makes_room() {
+    fn a_full_store_accepts_only_writes_that_free_space() {
         let store = MemoryStore::with_limit(20);
         let write = |key: &str, value: Option<&str>| {
             let mut batch = Batch::new();

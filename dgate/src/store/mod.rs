@@ -1,6 +1,6 @@
-//! Where the control plane keeps bytes: floor 8. A [`Store`] is an ordered map from bytes to bytes with atomic
-//! batches and an explicit [`sync`](Store::sync); what the bytes mean is the business of whoever calls it. In memory
-//! it is a [`MemoryStore`], on disk a `SledStore`; `Sealer` encrypts the sensitive fields before they get here.
+//! The storage of the control plane. Floor 8. A [`Store`] is an ordered map of bytes with atomic batches and an
+//! explicit [`sync`](Store::sync). The callers define the meaning of the bytes. [`MemoryStore`] is in memory, and
+//! `SledStore` is on disk. `Sealer` encrypts sensitive fields before they reach a store.
 //!
 //! ```
 //! use dgate::store::{Batch, MemoryStore, Store};
@@ -15,6 +15,8 @@
 //! # Ok::<(), dgate::store::StoreError>(())
 //! ```
 
+#[cfg(feature = "seal")]
+mod folder;
 mod memory;
 #[cfg(feature = "seal")]
 pub mod seal;
@@ -32,66 +34,71 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The longest key, in bytes. Resource keys are far below; it bounds what a page of an index weighs.
+/// Maximum length of a key in bytes. Keys of resources are much shorter. It limits the size of an index page.
 pub const MAX_KEY: usize = 768;
 
-/// The longest value, in bytes: the largest body of the Admin API, and what an envelope around it takes.
-pub const MAX_VALUE: usize = 16 << 20;
+/// Maximum length of a value in bytes: the largest body of the Admin API with its envelope.
+pub const MAX_VALUE: usize = 128 << 20;
 
-/// Called by a scan with each key and value; `false` ends the scan.
+/// Called by a scan for each key and value. `false` ends the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// An ordered map from bytes to bytes. Keys are compared as bytes, so numbers in keys are big-endian.
+/// An ordered map of bytes. Keys are compared as bytes, so numbers in them are big-endian.
 ///
-/// All calls block: `get` and `write` for microseconds unless a page must come from disk, `sync` for as long as the
-/// disk takes. From async code `sync` belongs on `tokio::task::spawn_blocking`.
+/// All calls block: `get` and `write` take microseconds unless they read from disk, and `sync` waits for the disk. In
+/// async code, call `sync` in `tokio::task::spawn_blocking`.
 pub trait Store: Send + Sync + 'static {
-    /// The value of a key.
+    /// Reads the value of a key.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if what is stored does not match its checksum; it is never given out.
+    /// [`StoreError::Damaged`] if the stored data does not match its checksum. Damaged data is never returned.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Visits all keys from `from` (included) to `to` (excluded; `None` is the end) in ascending order, as they were
-    /// at one moment: writers wait until the scan is over. `visit` must not call the store.
+    /// Visits all keys from `from` (inclusive) to `to` (exclusive; `None` means the end) in ascending order, as a
+    /// consistent view: writers wait until the scan is over. `visit` must not call the store.
     ///
     /// # Errors
     /// As [`get`](Store::get).
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError>;
 
-    /// The same range as [`scan`](Store::scan), in descending order.
+    /// Like [`scan`](Store::scan), in descending order.
     ///
     /// # Errors
     /// As [`get`](Store::get).
     fn scan_back(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>)
     -> Result<(), StoreError>;
 
-    /// Applies a batch as a whole: readers see all of it or nothing, and so does whoever opens the store after a
-    /// crash. It is visible at once and durable after the next [`sync`](Store::sync).
+    /// Applies a batch atomically: readers see all of it or nothing, also after a crash. It is visible immediately and
+    /// durable after the next [`sync`](Store::sync).
     ///
     /// # Errors
-    /// [`StoreError::Full`] and [`StoreError::ReadOnly`] before anything has changed, [`StoreError::Failed`] after a
-    /// sync that failed, [`StoreError::TooLarge`] for a key above [`MAX_KEY`] or a value above [`MAX_VALUE`].
+    /// [`StoreError::Full`] and [`StoreError::ReadOnly`], before anything has changed. [`StoreError::Failed`] after a
+    /// failed sync. [`StoreError::TooLarge`] for a key above [`MAX_KEY`] or a value above [`MAX_VALUE`].
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Returns when everything written before the call is durable: it survives `kill -9` and power loss. Concurrent
-    /// callers share one flush, so eight writers cost little more than one.
+    /// Returns when all writes before the call are durable, so that they survive `kill -9` and a power failure.
+    /// Concurrent callers share one flush, so eight writers cost little more than one.
     ///
     /// # Errors
-    /// [`StoreError::Failed`] or [`StoreError::Io`]: then nothing since the last good sync may be acknowledged, and
-    /// the store takes no more writes until it is opened again. A later sync that goes well proves nothing, since
-    /// the kernel drops the pages that it could not write.
+    /// [`StoreError::Failed`] or [`StoreError::Io`]. Writes since the last successful sync must then not be
+    /// acknowledged, and the store accepts no more writes until it is opened again. A later successful sync proves
+    /// nothing, because the kernel drops pages that it could not write.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Syncs, and gives the storage up for the next process. Every later call is [`StoreError::Closed`]; a second
-    /// close does nothing.
+    /// Whether another process waits for the storage.
+    fn is_wanted(&self) -> bool {
+        false
+    }
+
+    /// Syncs, and releases the storage for the next process. All later calls return [`StoreError::Closed`]. A second
+    /// `close` does nothing.
     ///
     /// # Errors
-    /// As [`sync`](Store::sync); the storage is given up all the same.
+    /// The errors of [`sync`](Store::sync). The storage is released anyway.
     fn close(&self) -> Result<(), StoreError>;
 }
 
-/// Writes that belong together. A later operation on a key replaces an earlier one.
+/// A group of writes. A later operation on a key replaces an earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -99,7 +106,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Nothing to do.
+    /// An empty batch.
     pub fn new() -> Self {
         Self::default()
     }
@@ -109,7 +116,7 @@ impl Batch {
         self.set(key.into(), Some(value.into()))
     }
 
-    /// Removes a key, if it is there.
+    /// Removes a key, if it exists.
     pub fn delete(&mut self, key: impl Into<Vec<u8>>) -> &mut Self {
         self.set(key.into(), None)
     }
@@ -124,22 +131,22 @@ impl Batch {
         self
     }
 
-    /// How many keys it touches.
+    /// Number of changed keys.
     pub fn len(&self) -> usize {
         self.writes.len()
     }
 
-    /// Whether it touches none.
+    /// Whether the batch is empty.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// The bytes of all keys and values.
+    /// Size of all keys and values in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The operations in the order of their keys; `None` deletes.
+    /// The operations in the order of their keys. `None` deletes.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let writes = self.writes.iter();
         writes.map(|(key, value)| (&key[..], value.as_deref()))
@@ -158,52 +165,52 @@ impl Batch {
     }
 }
 
-/// Why the store did not do what it was asked for. The message says what to do where there is something to do.
+/// Why an operation of a store failed. If possible, the message says what to do.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// Too little room. Nothing has changed; reads go on, and writes as soon as there is room.
+    /// There is not enough free space. Nothing has changed. Reads work, and writes work again after space was freed.
     #[error("no room in {path}: {free} bytes are free and this needs {needed}; free some space")]
     Full {
         /// The storage directory.
         path: PathBuf,
-        /// What is free there for this user, in bytes.
+        /// Free space for this user in bytes.
         free: u64,
-        /// What must be free for the write, with the margin that the store keeps for itself.
+        /// Space that the write needs, including the safety margin of the store.
         needed: u64,
     },
-    /// The file system or its permissions allow no writes.
+    /// The file system or its permissions do not allow writes.
     #[error("{path} is read-only for this user: make it writable, or set another storage.path")]
     ReadOnly {
         /// The file or directory.
         path: PathBuf,
     },
-    /// The operating system refused something else.
+    /// Another error of the operating system.
     #[error("storage {path}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What it said.
+        /// The cause.
         source: io::Error,
     },
-    /// A sync failed before, so what follows could not be kept either.
+    /// An earlier sync failed, so later writes could be lost too.
     #[error(
-        "storage {path} takes no writes until the gateway is started again: an earlier sync failed: {reason}"
+        "storage {path} rejects writes until the gateway restarts, because an earlier sync failed: {reason}"
     )]
     Failed {
         /// The storage directory.
         path: PathBuf,
-        /// What failed then.
+        /// The cause of that failure.
         reason: String,
     },
-    /// What is stored is not what was written.
+    /// The stored data differs from the written data.
     #[error("storage {path} is damaged: {reason}{}", what_next(path, moved_to.as_deref()))]
     Damaged {
-        /// What is damaged.
+        /// The damaged file or directory.
         path: PathBuf,
-        /// Where it has been moved, if it has.
+        /// Its new path, if it was moved.
         moved_to: Option<PathBuf>,
-        /// How that shows.
+        /// How the damage was detected.
         reason: String,
     },
     /// Another process has the directory open.
@@ -219,7 +226,7 @@ pub enum StoreError {
         /// How long this one waited.
         waited: Duration,
     },
-    /// Another release wrote it, and this one can't read that.
+    /// Another release wrote the storage in a format that this release does not support.
     #[error(
         "storage {path} has format {found}, and this release reads format {known}: start the release that wrote \
          it, `dgate export`, and apply the export with this one on an empty storage.path"
@@ -227,22 +234,22 @@ pub enum StoreError {
     Version {
         /// The storage directory.
         path: PathBuf,
-        /// The format there.
+        /// The format of the storage.
         found: String,
-        /// The one format that this release reads.
+        /// The only format that this release supports.
         known: u32,
     },
-    /// A key or a value above its limit.
+    /// A key or a value exceeds its limit.
     #[error("a {what} of {size} bytes is too large to be stored: the limit is {limit}")]
     TooLarge {
         /// `key` or `value`.
         what: &'static str,
-        /// Its bytes.
+        /// Its size in bytes.
         size: usize,
         /// The limit in bytes.
         limit: usize,
     },
-    /// It has been closed.
+    /// The storage was closed.
     #[error("the storage has been closed")]
     Closed,
 }

@@ -1,5 +1,5 @@
-//! Lowers `accessor x = 1` to a private field with a getter and a setter: the engine has none, and
-//! swc's legacy decorators know none. Decorators go to the getter, as `tsc` has it.
+//! Compiles `accessor x = 1` to a private field with a getter and a setter, because neither the engine nor swc's legacy
+//! decorators support it. Decorators are applied to the getter, as by `tsc`.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use swc_core::ecma::visit::{Visit, VisitMut, VisitMutWith, VisitWith};
 use crate::diagnostic::Fault;
 use crate::parse::fault;
 
-/// Lowers all accessors of a module. Says whether there were any, or where one can't be lowered.
+/// Compiles all accessors of a module. Returns whether there were any, or the errors.
 pub(crate) fn lower(module: &mut Module) -> Result<bool, Vec<Fault>> {
     let mut survey = Survey::default();
     module.visit_with(&mut survey);
@@ -35,7 +35,7 @@ struct Survey {
 impl Visit for Survey {
     fn visit_auto_accessor(&mut self, node: &AutoAccessor) {
         self.any = true;
-        // It would have to be evaluated once and kept for the setter; nobody writes it.
+        // The name would have to be evaluated once and stored for the setter. This is too rare to support.
         if let Key::Public(PropName::Computed(name)) = &node.key {
             self.faults
                 .push(fault(name, "an `accessor` can't have a computed name here"));
@@ -61,7 +61,7 @@ impl VisitMut for Lower {
                 ClassMember::AutoAccessor(accessor) if !accessor.is_abstract => {
                     class.body.extend(self.lower(accessor));
                 }
-                // An abstract one is a type only.
+                // An abstract accessor is only a type.
                 ClassMember::AutoAccessor(_) => {}
                 member => class.body.push(member),
             }

@@ -1,4 +1,4 @@
-//! What a module imports and exports, read from the tree after the types are gone.
+//! Collects the imports and exports of a module after its types were removed.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ use crate::module::{
 use crate::parse::{fault, range};
 use crate::position::{Lines, Position};
 
-/// Reads the module; faults are exports of names that nothing declares, and names exported twice.
+/// Collects them. Errors are exports of undeclared names, and duplicate exports.
 pub(crate) fn collect(
     module: &Module,
     unresolved: Mark,
@@ -52,7 +52,7 @@ pub(crate) fn collect(
     }
 }
 
-/// The objects that top-level `const`s are, for `export default hooks`.
+/// The top-level `const`s that are objects, for `export default hooks`.
 fn constants(module: &Module) -> HashMap<Id, &ObjectLit> {
     let declared = module.body.iter().filter_map(|item| match item {
         ModuleItem::Stmt(Stmt::Decl(Decl::Var(var))) => Some(var),
@@ -152,7 +152,7 @@ impl<'m> Collector<'_, 'm> {
                     one.orig.span(),
                     one.exported.as_ref().unwrap_or(&one.orig),
                 ),
-                // `export v from`, a proposal the parser does not take.
+                // `export v from` is a proposal that the parser does not support.
                 ExportSpecifier::Default(_) => continue,
             };
             let local = export_name(exported);
@@ -271,7 +271,7 @@ impl<'m> Collector<'_, 'm> {
                     | Prop::Method(MethodProp { key, .. }) => {
                         property_name(key).map(|name| (name, self.at(key)))
                     }
-                    // Alone it reads as undefined; with its getter it is listed already.
+                    // A setter alone reads as undefined. If there is also a getter, it is already listed.
                     Prop::Setter(_) | Prop::Assign(_) => continue,
                 },
             };

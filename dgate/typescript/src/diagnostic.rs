@@ -1,14 +1,14 @@
-//! Faults of a source and how they read: one line each, and a frame of code for people.
+//! Errors in a source, as one line or with an excerpt of the code.
 
 use std::fmt;
 
 use crate::position::{Lines, Position};
 
-/// Faults that are reported for one source.
+/// Maximum number of errors reported per source.
 pub(crate) const MAX_DIAGNOSTICS: usize = 100;
 
-/// One fault of a source. Lines and columns count from 1, columns in characters; the end is the
-/// place after the last character concerned.
+/// An error in a source. Lines and columns start at 1, and columns count characters. The end is the position after the
+/// last character.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Diagnostic {
@@ -20,7 +20,7 @@ pub struct Diagnostic {
     pub end_line: u32,
     /// Column of the end.
     pub end_column: u32,
-    /// What is wrong, in lower case and without a full stop.
+    /// The message, in lower case and without a full stop.
     pub message: String,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
-/// A fault at a range of bytes, before it has lines.
+/// An error with a range of bytes, before its lines are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) start: u32,
@@ -75,9 +75,8 @@ impl Fault {
     }
 }
 
-/// All faults as diagnostics, in the order of the source. Of several at one place the first stays:
-/// the parser says the same in other words, or stumbles again over the same token. Past
-/// [`MAX_DIAGNOSTICS`] nobody reads on.
+/// Converts all errors, in the order of the source. If several have the same position, only the first one is kept,
+/// because the parser often reports the same problem twice. At most [`MAX_DIAGNOSTICS`] are returned.
 pub(crate) fn place_all(mut faults: Vec<Fault>, lines: &Lines<'_>) -> Vec<Diagnostic> {
     faults.sort_by_key(|fault| fault.start);
     faults.dedup_by_key(|fault| fault.start);
@@ -88,8 +87,7 @@ pub(crate) fn place_all(mut faults: Vec<Fault>, lines: &Lines<'_>) -> Vec<Diagno
         .collect()
 }
 
-/// The line of a place, the line above it, and a caret under the column; no colours, and no line
-/// end at the end.
+/// The line at a position, the line above it, and a caret below the column. Without colours and a trailing line break.
 ///
 /// ```
 /// let frame = dgate_typescript::frame("let a = 1;\nlet b = ;\n", 2, 9);
@@ -99,7 +97,7 @@ pub(crate) fn place_all(mut faults: Vec<Fault>, lines: &Lines<'_>) -> Vec<Diagno
 pub fn frame(source: &str, line: u32, column: u32) -> String {
     const WIDTH: usize = 160;
     let digits = line.max(1).to_string().len();
-    // A minified line is cut to a window around the column.
+    // For a long line, such as in minified code, only the part around the column is shown.
     let from = (column as usize).saturating_sub(1 + WIDTH / 2);
     let from = if (column as usize) <= WIDTH { 0 } else { from };
     let mut out = String::new();
@@ -113,7 +111,7 @@ pub fn frame(source: &str, line: u32, column: u32) -> String {
             out.push('\n');
         }
     }
-    // A tab before the caret stays one, so that the caret stands below its character.
+    // Keeps tabs before the caret, so that it is below its character.
     let current = (line as usize)
         .checked_sub(1)
         .and_then(|n| source.split('\n').nth(n));
@@ -134,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frame_of_the_first_line_has_none_above() {
+    fn frame_of_the_first_line_has_one_line() {
         assert_eq!(frame("x = ;", 1, 5), "1 | x = ;\n  |     ^");
     }
 
@@ -145,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn frame_of_a_place_that_is_not_there_does_not_fail() {
+    fn frame_accepts_positions_outside_the_source() {
         assert_eq!(frame("", 0, 0), "  | ^");
         assert_eq!(frame("a", 7, 3), "  |   ^");
         assert_eq!(frame("a", 1, 2), "1 | a\n  |  ^");

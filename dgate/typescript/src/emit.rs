@@ -1,5 +1,5 @@
-//! Tree to text, and the source map with it. swc's own writer counts columns in UTF-16; ours notes
-//! bytes of the output, which is what the engine reports.
+//! Writes the code and its source map. swc's own writer counts columns in UTF-16. This one records byte offsets,
+//! because the engine reports columns in bytes.
 
 use swc_core::common::sync::Lrc;
 use swc_core::common::{BytePos, SourceMap as Files, Span};
@@ -11,7 +11,7 @@ use crate::SourceMap;
 use crate::parse::BASE;
 use crate::position::Lines;
 
-/// Writes the module. The error is swc's own, on a tree it can't write.
+/// Writes the module. The error comes from swc, for a tree that it cannot write.
 pub(crate) fn emit(module: &Module, lines: &Lines<'_>) -> std::io::Result<(String, SourceMap)> {
     let mut writer = Writer {
         last: BASE + lines.text().len() as u32,
@@ -30,7 +30,7 @@ pub(crate) fn emit(module: &Module, lines: &Lines<'_>) -> std::io::Result<(Strin
     let mut line_start = 0;
     let mut at = 0;
     let map = SourceMap::build(marks.into_iter().map(|(offset, source)| {
-        // Marks come in the order of the output, so that one pass counts the lines.
+        // The marks are in the order of the output, so one pass over the text counts the lines.
         for (index, _) in code.as_bytes()[at..offset]
             .iter()
             .enumerate()
@@ -52,19 +52,19 @@ pub(crate) fn emit(module: &Module, lines: &Lines<'_>) -> std::io::Result<(Strin
 #[derive(Default)]
 struct Writer {
     code: String,
-    /// Offset in `code`, offset in the source.
+    /// Offsets in `code` and in the source.
     marks: Vec<(usize, u32)>,
-    /// Greatest position of the source, in swc's count.
+    /// The last position of the source in swc's numbering.
     last: u32,
     indent: usize,
     mid_line: bool,
-    /// Mark that waits for what follows the indentation.
+    /// The mark for the text after the indentation.
     pending: Option<BytePos>,
 }
 
 impl Writer {
     fn mark(&mut self, position: BytePos) {
-        // Code of the compiler has positions outside of the source.
+        // Code that the compiler has added has positions outside the source.
         if (BASE..=self.last).contains(&position.0) {
             let mark = (self.code.len(), position.0 - BASE);
             if self.marks.last() != Some(&mark) {

@@ -1,4 +1,4 @@
-//! What parses but has no meaning in a module of the gateway, found before anything is transformed.
+//! Checks for valid syntax that modules of the gateway do not support, before the code is transformed.
 
 use swc_core::ecma::ast::*;
 use swc_core::ecma::visit::{Visit, VisitWith};
@@ -6,7 +6,7 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 use crate::diagnostic::Fault;
 use crate::parse::fault;
 
-/// All such places.
+/// Returns all such errors.
 pub(crate) fn check(module: &Module) -> Vec<Fault> {
     let mut legality = Legality(Vec::new());
     module.visit_with(&mut legality);
@@ -33,7 +33,7 @@ impl Visit for Legality {
             (&node.module_ref, node.is_type_only)
         {
             let message = format!(
-                "there is no `require` here: write `import {} from {}`",
+                "`require` is not supported: write `import {} from {}`",
                 node.id.sym,
                 target.expr.raw.as_ref().map_or("…", |raw| raw)
             );

@@ -1,8 +1,8 @@
-//! TypeScript and JavaScript modules: source in, plain structs out.
+//! Compiles TypeScript and JavaScript modules.
 //!
-//! It stands beside the gateway, below its JavaScript runtime, and is the one crate that knows swc:
-//! no type of swc is in its API, so that nothing else is compiled again when swc is. It does no I/O,
-//! resolves no specifier and knows neither modules nor hooks by name; types are not checked, they go.
+//! This crate is independent of the gateway, and the only one that depends on swc. No type of swc is in its API, so a
+//! change of swc does not recompile other crates. It does no I/O, does not resolve imports, and does not know the names
+//! of hooks. Types are removed without being checked.
 //!
 //! ```
 //! use dgate_typescript::{Language, transpile};
@@ -18,9 +18,9 @@
 //! # Ok::<(), Vec<dgate_typescript::Diagnostic>>(())
 //! ```
 //!
-//! Files, in the order of their use: `nesting` (how much stack the source may need), `parse`,
-//! `legality` (what swc lets pass and a module may not have), `scope` (redeclarations), `accessor`
-//! (lowers `accessor` fields), `namespaces` (links merged ones), `collect` (imports and exports), `emit` (text and source map).
+//! The files, in the order of their use: `nesting` (required stack size), `parse`, `legality` (unsupported syntax that
+//! swc accepts), `scope` (redeclarations), `accessor` (compiles `accessor` fields), `namespaces` (connects merged
+//! namespaces), `collect` (imports and exports), and `emit` (code and source map).
 
 mod accessor;
 mod collect;
@@ -44,23 +44,23 @@ pub use module::{
 pub use position::Position;
 pub use source_map::SourceMap;
 
-/// What a module is written in.
+/// The language of a module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
-    /// TypeScript with legacy decorators, without JSX; the types are dropped, not checked.
+    /// TypeScript with legacy decorators and without JSX. Types are removed without being checked.
     TypeScript,
-    /// ECMAScript as the engine takes it, besides `accessor` fields. A type annotation is an error.
+    /// JavaScript as the engine supports it, and `accessor` fields. Type annotations are errors.
     JavaScript,
 }
 
-/// Compiles one module to JavaScript and says what it imports and exports.
+/// Compiles a module to JavaScript, and returns its imports and exports.
 ///
-/// `name` is used in messages about the compiler itself only. A byte order mark is dropped. The
-/// work is done in a thread of its own, since the stack it needs depends on the source; it takes
-/// about a millisecond for some hundred lines. The size of `source` is for the caller to bound.
+/// `name` appears only in messages about the compiler itself. A byte order mark is removed. The work runs in a separate
+/// thread, because the required stack size depends on the source. Some hundred lines take about a millisecond. The
+/// caller has to limit the size of `source`.
 ///
 /// # Errors
-/// Every fault of the source, ordered by position, up to a hundred. The list is never empty.
+/// All errors in the source, sorted by position, but at most a hundred. The list is never empty.
 pub fn transpile(
     name: &str,
     source: &str,
@@ -71,7 +71,7 @@ pub fn transpile(
     let need = nesting::measure(source).map_err(|fault| vec![fault.place(&lines)])?;
     let whole_file = |message: String| vec![Diagnostic::at_start(message)];
     let panicked = || {
-        // Known of swc: its debug assertions do not expect a class that ends in the middle.
+        // swc's debug assertions fail for a class that ends in the middle.
         if need.unclosed {
             let end = source.trim_end().len() as u32;
             let message = "unexpected end of file".into();
@@ -88,14 +88,17 @@ pub fn transpile(
         }
     };
 
-    // A scoped thread: its stack is as large as the source asks for, and a panic of swc ends it
-    // and nothing else.
+    // A scoped thread has a stack of the required size, and a panic of swc ends only this thread.
     std::thread::scope(|scope| {
         std::thread::Builder::new()
             .name("dgate-typescript".into())
             .stack_size(need.stack)
             .spawn_scoped(scope, || pipeline::run(source, &lines, language))
-            .map_err(|error| whole_file(format!("no thread to compile `{name}`: {error}")))?
+            .map_err(|error| {
+                whole_file(format!(
+                    "cannot start a thread to compile `{name}`: {error}"
+                ))
+            })?
             .join()
             .unwrap_or_else(|_| Err(panicked()))
     })

@@ -1,4 +1,4 @@
-//! What a compiled module is to its caller: code, and what it imports and exports.
+//! The result of a compilation: the code with its imports and exports.
 
 use crate::{Position, SourceMap};
 
@@ -6,90 +6,90 @@ use crate::{Position, SourceMap};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Transpiled {
-    /// The JavaScript. Equal to the source (without its byte order mark) where `map` is `None`.
+    /// The JavaScript code. Equals the source without its byte order mark if `map` is `None`.
     pub code: String,
-    /// Back to the source; `None` if the code *is* the source.
+    /// Maps positions back to the source. `None` if the code equals the source.
     pub map: Option<SourceMap>,
-    /// Every static request for another module, in the order of the source: `import`,
-    /// `export … from` and `export *`. Type-only and unused TypeScript imports are gone.
+    /// All static imports in the order of the source: `import`, `export … from` and `export *`. Type-only and unused
+    /// TypeScript imports are omitted.
     pub imports: Vec<Import>,
-    /// Names the module exports, besides those that an [`ImportKind::Star`] adds.
+    /// The names that the module exports, without those of an [`ImportKind::Star`].
     pub exports: Vec<Export>,
-    /// What `export default` is, if there is one.
+    /// The value of `export default`, if there is one.
     pub default_export: Option<DefaultExport>,
     /// Every `import(…)` expression.
     pub dynamic_imports: Vec<DynamicImport>,
 }
 
 impl Transpiled {
-    /// The export of that name, if the module itself has it.
+    /// The export with this name, without those of an [`ImportKind::Star`].
     #[must_use]
     pub fn export(&self, name: &str) -> Option<&Export> {
         self.exports.iter().find(|export| export.name == name)
     }
 }
 
-/// One static request for a module.
+/// A static import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Import {
     /// The text between the quotes.
     pub specifier: String,
-    /// Place of the specifier, at its quote.
+    /// The position of the specifier's opening quote.
     pub position: Position,
-    /// Which statement asks.
+    /// The kind of statement.
     pub kind: ImportKind,
-    /// Names asked of the module. Empty for `import "x"`, `import {} from "x"` and `export *`.
+    /// The imported names. Empty for `import "x"`, `import {} from "x"` and `export *`.
     pub names: Vec<ImportedName>,
 }
 
-/// The statement of an [`Import`].
+/// The kind of statement of an [`Import`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ImportKind {
     /// `import …`
     Import,
-    /// `export { … } from` or `export * as name from`; the names are in `exports` too.
+    /// `export { … } from` or `export * as name from`. The names are also in `exports`.
     Reexport,
-    /// `export * from`: all names of the module but `default`.
+    /// `export * from`: all names except `default`.
     Star,
 }
 
-/// One name asked of a module.
+/// An imported name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportedName {
-    /// What is asked.
+    /// The name in the other module.
     pub imported: Imported,
-    /// What it is called in this module: the binding of an `import`, the exported name otherwise.
+    /// The name in this module: the binding of an `import`, or the exported name.
     pub local: String,
-    /// Place of the name as it is asked for.
+    /// The position of the name in the other module.
     pub position: Position,
 }
 
-/// What an [`ImportedName`] asks for.
+/// The requested export of an [`ImportedName`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Imported {
-    /// An export by name; the default export is `default`.
+    /// An export by name. The default export is `default`.
     Name(String),
-    /// The namespace object, `* as`: it asks for no name that must exist.
+    /// The namespace object, `* as`. It requires no particular export.
     Namespace,
 }
 
-/// One exported name.
+/// An exported name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Export {
-    /// The name as others import it, `default` included.
+    /// The name for other modules, which may be `default`.
     pub name: String,
-    /// Place of the name, or of the declaration it comes from.
+    /// The position of the name or of its declaration.
     pub position: Position,
-    /// Where its value comes from.
+    /// The origin of the value.
     pub from: ExportFrom,
 }
 
-/// Where an [`Export`] comes from.
+/// The origin of an [`Export`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExportFrom {
@@ -97,14 +97,14 @@ pub enum ExportFrom {
     Local,
     /// `export { imported as … } from "specifier"`.
     Module {
-        /// The other module, as written.
+        /// The specifier of the other module, as written.
         specifier: String,
-        /// What is taken from it.
+        /// The name in the other module.
         imported: Imported,
     },
 }
 
-/// What a default export is, as far as the source shows it.
+/// The value of a default export, as far as it can be determined from the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DefaultExport {
@@ -112,7 +112,7 @@ pub enum DefaultExport {
     Object {
         /// Its properties: methods, getters, shorthands and values.
         properties: Vec<Property>,
-        /// Whether it may have more: it has a spread or a computed name.
+        /// Whether it may have more properties, because of a spread or a computed name.
         open: bool,
     },
     /// A function or an arrow function.
@@ -129,16 +129,16 @@ pub enum DefaultExport {
 pub struct Property {
     /// Its name.
     pub name: String,
-    /// Place of the name.
+    /// The position of the name.
     pub position: Position,
 }
 
-/// One `import(…)` expression.
+/// An `import(…)` expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DynamicImport {
     /// The specifier, if it is a string literal or a template without parts.
     pub specifier: Option<String>,
-    /// Place of the argument, or of the expression if it has none.
+    /// The position of the argument, or of the expression without an argument.
     pub position: Position,
 }

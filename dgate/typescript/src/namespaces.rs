@@ -1,9 +1,9 @@
-//! Merged namespaces: what one block exports is in scope in the others, `namespace N { export const
-//! a = 1 } namespace N { export const b = a }`, and there it must be read as `N.a`. swc resolves
-//! each block for itself.
+//! Connects merged namespaces. The exports of one block are also in scope in the other blocks, and have to be read as
+//! `N.a` there: `namespace N { export const a = 1 } namespace N { export const b = a }`. swc resolves each block
+//! separately.
 //!
-//! The names are declared in the other blocks by a marker, so that the resolver finds out which
-//! uses mean them; then the marker goes and those uses become members of the namespace.
+//! Temporary declarations of these names are added to the other blocks, so that swc's resolver finds the uses that
+//! refer to them. Afterwards, the declarations are removed, and these uses become members of the namespace.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -13,7 +13,7 @@ use swc_core::ecma::atoms::Atom;
 use swc_core::ecma::utils::for_each_binding_ident;
 use swc_core::ecma::visit::{VisitMut, VisitMutWith, noop_visit_mut_type};
 
-/// Marks names of other blocks. Before the resolver.
+/// Adds the temporary declarations. Runs before the resolver.
 pub(crate) fn mark(module: &mut Module) {
     let mut blocks = Blocks::default();
     blocks.survey(&module.body, &Path::new());
@@ -25,7 +25,7 @@ pub(crate) fn mark(module: &mut Module) {
     }
 }
 
-/// Turns uses of marked names into members, and drops the marks. After the resolver.
+/// Replaces the uses with members, and removes the temporary declarations. Runs after the resolver.
 pub(crate) fn link(module: &mut Module) {
     let mut link = Link::default();
     link.collect(&mut module.body, None);
@@ -34,7 +34,7 @@ pub(crate) fn link(module: &mut Module) {
     }
 }
 
-/// Tells a marker from a declaration of the source.
+/// Distinguishes temporary declarations from those in the source.
 const MARK: Span = Span {
     lo: BytePos::PLACEHOLDER,
     hi: BytePos::PLACEHOLDER,
@@ -42,7 +42,7 @@ const MARK: Span = Span {
 
 type Path = Vec<Atom>;
 
-/// Blocks there are of each namespace (an enum of its name counts), and the values they export.
+/// The number of blocks of each namespace (including an enum with its name), and the values that they export.
 #[derive(Default)]
 struct Blocks {
     exports: BTreeMap<Path, (usize, BTreeSet<Atom>)>,
@@ -72,7 +72,7 @@ fn below(path: &Path, name: &Atom) -> Path {
     path.iter().chain([name]).cloned().collect()
 }
 
-/// Names that a declaration gives to values.
+/// The names of values that a declaration creates.
 fn values(decl: &Decl) -> Vec<Atom> {
     match decl {
         Decl::Class(class) if !class.declare => vec![class.ident.sym.clone()],
@@ -123,7 +123,7 @@ impl Blocks {
         self.exports.entry(path.clone()).or_default().0 += 1;
         match body {
             TsNamespaceBody::TsModuleBlock(block) => self.survey(&block.body, path),
-            // `namespace A.B`: B is exported by A.
+            // In `namespace A.B`, A exports B.
             TsNamespaceBody::TsNamespaceDecl(inner) => {
                 let (_, names) = self.exports.entry(path.clone()).or_default();
                 names.insert(inner.id.sym.clone());
@@ -191,12 +191,12 @@ fn marker(names: BTreeSet<Atom>) -> VarDecl {
 
 #[derive(Default)]
 struct Link {
-    /// The namespace to read each marked name from.
+    /// The namespace for each temporary name.
     members: HashMap<Id, Ident>,
 }
 
 impl Link {
-    /// Takes the marks out of a block; `owner` is the namespace it is a block of.
+    /// Removes the temporary declarations from a block of the namespace `owner`.
     fn collect(&mut self, items: &mut Vec<ModuleItem>, owner: Option<&Ident>) {
         if let Some(owner) = owner {
             items.retain(|item| match item {
@@ -284,7 +284,7 @@ impl VisitMut for Link {
 
     fn visit_mut_pat(&mut self, node: &mut Pat) {
         match node {
-            // A declared name is never a marked one: the resolver told them apart.
+            // A declared name never refers to a temporary declaration, because the resolver has distinguished them.
             Pat::Ident(name) => {
                 if let Some(member) = self.member(&name.id) {
                     *node = Pat::Expr(Box::new(Expr::Member(member)));

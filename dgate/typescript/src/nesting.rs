@@ -1,12 +1,11 @@
-//! Bounds on nesting. swc's parser and passes recurse over the source, and a stack overflow ends
-//! the process, so the stack is sized for the source before swc sees it.
+//! Limits nesting. swc recurses over the source, and a stack overflow would end the process. Therefore, the required
+//! stack size is determined before swc runs.
 //!
-//! Two measures, since neither alone will do. The count of tokens is an upper bound of any
-//! recursion and can't be fooled; the stack is reserved for that, and costs memory only where it is
-//! touched. The depth of brackets is what people understand, and it keeps a deep source from
-//! touching that much; it takes a guess at what is a regular expression, so nothing rests on it
-//! alone. Chains that the parser builds in a loop (`a + a + …`) and that the passes recurse over
-//! are caught by [`check`] when they are parsed.
+//! Two measures are needed. The number of tokens is a reliable upper bound for any recursion. The stack is reserved for
+//! that depth, but memory is used only as far as it is touched. The depth of brackets is a limit that users can
+//! understand, and it prevents deeply nested sources from touching much of the stack. It is not reliable alone, because
+//! it has to guess what is a regular expression. Chains that the parser builds in a loop (`a + a + …`), but over which
+//! later passes recurse, are detected by [`check`] after parsing.
 
 use swc_core::common::{Span, Spanned};
 use swc_core::ecma::ast::*;
@@ -14,22 +13,23 @@ use swc_core::ecma::visit::{Visit, VisitWith};
 
 use crate::diagnostic::Fault;
 
-/// Brackets in brackets. Code by hand stays below 30, generated data rarely above.
+/// Maximum depth of brackets. Hand-written code stays below 30, and generated data is rarely deeper.
 const MAX_BRACKETS: usize = 256;
-/// `<T>(<T>(…`: swc tries each level as an arrow function first, and time doubles with each.
+/// Maximum depth of `<T>(<T>(…`. swc first tries to parse each level as an arrow function, which doubles the time per
+/// level.
 const MAX_ANGLE_PARENS: usize = 8;
-/// Labels on one statement, and `<T>` in a row: swc compares each with all before it.
+/// Maximum number of labels on one statement, and of consecutive `<T>`. swc compares each of them with all before it.
 const MAX_IN_A_ROW: usize = 64;
-/// Statements, expressions and types in one another, as the passes see them.
+/// Maximum nesting of statements, expressions and types in the syntax tree.
 const MAX_TREE: usize = 2000;
 
-/// Stack for the passes at [`MAX_TREE`], and for the thread itself.
+/// Stack size for a tree of [`MAX_TREE`] levels, and for the thread itself.
 const BASE: u64 = if cfg!(debug_assertions) {
     96 << 20
 } else {
     24 << 20
 };
-/// Twice the worst that was measured for a level of brackets and for one of anything else.
+/// Twice the highest measured stack use per level of brackets and per other token.
 const PER_BRACKET: u64 = if cfg!(debug_assertions) {
     36 << 10
 } else {
@@ -40,23 +40,23 @@ const PER_TOKEN: u64 = if cfg!(debug_assertions) {
 } else {
     2 << 10
 };
-/// What a thread may reserve: about two megabytes of dense source.
+/// Maximum stack size. It is enough for about two megabytes of dense source.
 const MAX_STACK: u64 = if cfg!(debug_assertions) {
     8 << 30
 } else {
     2 << 30
 };
 
-/// What compiling a source needs.
+/// The requirements for compiling a source.
 #[derive(Debug)]
 pub(crate) struct Need {
-    /// Bytes of stack.
+    /// Stack size in bytes.
     pub(crate) stack: usize,
-    /// Whether a bracket seems to be open at the end.
+    /// Whether a bracket seems to be unclosed at the end.
     pub(crate) unclosed: bool,
 }
 
-/// Measures a source, or says where it is nested too deeply or that it is too large.
+/// Determines the requirements of a source. Fails if it is too large or too deeply nested.
 pub(crate) fn measure(source: &str) -> Result<Need, Fault> {
     let bytes = source.as_bytes();
     let mut tokens = 0_u64;
@@ -105,21 +105,21 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | b'#' | 0x80..)
 }
 
-/// What stands before a token: tells a regular expression from a division.
+/// The kind of token before the current one. It distinguishes a regular expression from a division.
 #[derive(Clone, Copy, PartialEq)]
 enum Before {
     Operator,
     Value,
-    /// A `>` whose `<` stood where a value is expected.
+    /// A `>` whose `<` was at the position of a value.
     AngleClosed,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Open {
     Bracket,
-    /// A parenthesis right after `<…>` in the place of a value.
+    /// A parenthesis directly after `<…>` at the position of a value.
     AngleParen,
-    /// `${`: its `}` goes on with the template.
+    /// `${`. Its `}` continues the template.
     Template,
 }
 
@@ -135,7 +135,7 @@ impl Scan<'_> {
         self.bytes.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    /// Offset of the first bracket that is too deep.
+    /// The offset of the first bracket that is too deep.
     fn too_deep(&mut self) -> Option<usize> {
         let mut angle_parens = 0;
         let mut labels = 0;
@@ -258,7 +258,7 @@ impl Scan<'_> {
         self.at += 1;
     }
 
-    /// Goes on inside of a template, up to its end or to a `${`.
+    /// Reads a template up to its end or to a `${`.
     fn template(&mut self) {
         while self.at < self.bytes.len() {
             match self.peek(0) {
@@ -279,7 +279,7 @@ impl Scan<'_> {
         self.at += 1;
     }
 
-    /// After a `<` in the place of a value: `<T>` or `<T,>` of an assertion or a generic arrow.
+    /// Reads after a `<` at the position of a value: `<T>` or `<T,>` of a type assertion or a generic arrow function.
     fn angle(&mut self) {
         let mut depth = 1;
         let limit = (self.at + 200).min(self.bytes.len());
@@ -313,7 +313,7 @@ impl Scan<'_> {
     }
 }
 
-/// Looks for a tree that is deeper than the passes may recurse.
+/// Finds a syntax tree that is too deep for recursive passes.
 pub(crate) fn check(module: &Module) -> Option<Fault> {
     let mut depth = Depth {
         level: 0,
@@ -359,7 +359,7 @@ impl Visit for Depth {
         self.nest(node);
     }
     fn visit_ts_namespace_body(&mut self, node: &TsNamespaceBody) {
-        // The passes take quadratic time over `A.B.C…`, and nobody writes many.
+        // The passes need quadratic time for `A.B.C…`, so these levels count more. Real code has only few of them.
         self.level += MAX_TREE / 100;
         self.nest(node);
         self.level -= MAX_TREE / 100;
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_needs_too_much_stack() {
+    fn rejects_sources_that_need_too_much_stack() {
         assert!(measure(&"let a = 1;\n".repeat(2000)).is_ok());
         assert_eq!(measure(&"!".repeat(8 << 20)).unwrap_err().start, 0);
     }

@@ -1,4 +1,4 @@
-//! Text to tree: swc's parser with every error it finds, in words people can read.
+//! Parses a source with swc, and formats its errors.
 
 use swc_core::common::{BytePos, Spanned};
 use swc_core::ecma::ast::{EsVersion, Expr, JSXElement, JSXFragment, Module};
@@ -10,10 +10,10 @@ use crate::Language;
 use crate::diagnostic::Fault;
 use crate::nesting;
 
-/// swc counts bytes from here; 0 stands for code that the compiler wrote.
+/// swc's positions start here. 0 marks code that the compiler has added.
 pub(crate) const BASE: u32 = 1;
 
-/// Range of bytes of a node, for a [`Fault`].
+/// The range of bytes of a node, for a [`Fault`].
 pub(crate) fn range(node: &impl Spanned) -> (u32, u32) {
     let span = node.span();
     (
@@ -22,7 +22,7 @@ pub(crate) fn range(node: &impl Spanned) -> (u32, u32) {
     )
 }
 
-/// A fault over a node.
+/// An error at a node.
 pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> Fault {
     let (start, end) = range(node);
     Fault {
@@ -32,14 +32,14 @@ pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> Fault {
     }
 }
 
-/// Parses a module, or says all that is wrong with it.
+/// Parses a module, or returns all its errors.
 pub(crate) fn parse(source: &str, language: Language) -> Result<Module, Vec<Fault>> {
     let mut faults = match attempt(source, syntax(language, false)) {
         Ok(module) => return nesting::check(&module).map_or(Ok(module), |fault| Err(vec![fault])),
         Err(faults) => faults,
     };
-    // What is read as a comparison or a type assertion gives faults far from the cause: if it all
-    // makes sense as another language, that is what to say.
+    // Code in another language may be misread as comparisons or type assertions, which causes errors far from the real
+    // problem. If the whole source is valid in the other language, that is reported instead.
     if looks_like_jsx(source)
         && let Ok(module) = attempt(source, syntax(language, true))
         && nesting::check(&module).is_none()
@@ -53,7 +53,7 @@ pub(crate) fn parse(source: &str, language: Language) -> Result<Module, Vec<Faul
     if language == Language::JavaScript
         && attempt(source, syntax(Language::TypeScript, false)).is_ok()
     {
-        // The last is the one that stopped the parser; those before it are guesses at what was meant.
+        // The last error stopped the parser. The ones before it are usually consequences of a wrong guess.
         faults.drain(..faults.len().saturating_sub(1));
         for fault in &mut faults {
             fault.message = "this is TypeScript, and the module is JavaScript".into();
@@ -62,7 +62,7 @@ pub(crate) fn parse(source: &str, language: Language) -> Result<Module, Vec<Faul
     Err(faults)
 }
 
-/// Whether it is worth another attempt; a great many tags would take the parser long.
+/// Whether to try parsing as JSX. With very many tags, that would take too long.
 fn looks_like_jsx(source: &str) -> bool {
     source.contains("/>") || (1..300).contains(&source.matches("</").take(300).count())
 }
@@ -77,7 +77,7 @@ fn syntax(language: Language, jsx: bool) -> Syntax {
         Language::JavaScript => Syntax::Es(EsSyntax {
             jsx,
             import_attributes: true,
-            // Lowered in `accessor`.
+            // Compiled in `accessor`.
             auto_accessors: true,
             explicit_resource_management: true,
             ..EsSyntax::default()
@@ -89,7 +89,7 @@ fn attempt(source: &str, syntax: Syntax) -> Result<Module, Vec<Fault>> {
     let input = StringInput::new(source, BytePos(BASE), BytePos(BASE + source.len() as u32));
     let mut parser = Parser::new_from(Lexer::new(syntax, EsVersion::latest(), input, None));
     let result = parser.parse_module();
-    // What is missing at the end is missing after the last token, not after the last blank line.
+    // If the end is missing, the error is reported after the last token and not after trailing blank lines.
     let end = source.trim_end().len() as u32;
     let describe = |error: &Error| describe(error, end);
     let mut faults: Vec<Fault> = parser.take_errors().iter().map(describe).collect();
@@ -106,7 +106,7 @@ fn attempt(source: &str, syntax: Syntax) -> Result<Module, Vec<Fault>> {
 fn describe(error: &Error, end: u32) -> Fault {
     let mut fault = fault(error, message(error.kind()));
     fault.start = fault.start.min(end);
-    // A zero-width range would have no caret to stand under.
+    // An empty range would have no space for the caret.
     fault.end = fault.end.max(fault.start + 1);
     fault
 }
@@ -124,7 +124,7 @@ fn message(kind: &SyntaxError) -> String {
         SyntaxError::Expected(wanted, got) => {
             format!("expected {}, got {}", quoted(wanted), quoted(got))
         }
-        // `expected` can be a list of all tokens there are.
+        // `expected` may be a list of all possible tokens.
         SyntaxError::Unexpected { got, expected } if expected.len() > 60 => {
             format!("unexpected {}", quoted(got))
         }
@@ -136,19 +136,19 @@ fn message(kind: &SyntaxError) -> String {
     }
 }
 
-/// A token in backquotes, which the parser may have written already.
+/// Adds backquotes to a token, unless the parser has already done so.
 fn quoted(token: &str) -> String {
     match token.trim_matches(['`', '\'']) {
         "" => format!("`{token}`"),
         "<eof>" | "eof" | "EOF" => "the end of the file".into(),
         "ident" => "an identifier".into(),
-        // Not a token but a kind of them: "string literal".
+        // A kind of token, such as "string literal".
         kind if kind.contains(' ') => format!("a {kind}"),
         bare => format!("`{bare}`"),
     }
 }
 
-/// Our way of writing messages: one line, lower case, no full stop.
+/// Converts a message to one line in lower case without a full stop.
 fn tidy(text: &str) -> String {
     let text = text
         .lines()
@@ -164,7 +164,7 @@ fn tidy(text: &str) -> String {
     }
 }
 
-/// Finds the outermost pieces of JSX.
+/// Finds the outermost JSX elements.
 struct Jsx(Vec<Fault>);
 
 impl Jsx {

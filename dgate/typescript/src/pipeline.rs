@@ -1,5 +1,5 @@
-//! The order of the work: checks, passes, collection, text. Runs on the thread of
-//! [`transpile`](crate::transpile), within swc's globals.
+//! The order of the steps: checks, transformations, collection and output. Runs on the thread of
+//! [`transpile`](crate::transpile) with swc's globals.
 
 use swc_core::common::{GLOBALS, Globals, Mark};
 use swc_core::ecma::ast::Program;
@@ -23,7 +23,7 @@ pub(crate) fn run(
 ) -> Result<Transpiled, Vec<Diagnostic>> {
     GLOBALS
         .set(&Globals::new(), || {
-            // `false`: helpers are written into the module, there is no package to import them from.
+            // `false`: helper functions are written into the module, because there is no package to import them from.
             HELPERS.set(&Helpers::new(false), || compile(source, lines, language))
         })
         .map_err(|faults| place_all(faults, lines))
@@ -35,7 +35,7 @@ fn compile(source: &str, lines: &Lines<'_>, language: Language) -> Result<Transp
 
     let mut faults = legality::check(&module);
     faults.extend(scope::check(&module));
-    // Before the resolver, which gives the new names their scopes, and before the decorators.
+    // Before the resolver, which determines the scopes of the new names, and before the decorators.
     let accessors = accessor::lower(&mut module).unwrap_or_else(|more| {
         faults.extend(more);
         false
@@ -66,7 +66,7 @@ fn compile(source: &str, lines: &Lines<'_>, language: Language) -> Result<Transp
         };
         program.mutate(typescript(config, unresolved, top_level));
     }
-    // Before hygiene: it renames bindings, and it forgets which names nothing declares.
+    // Before the hygiene pass, which renames bindings and loses the information about undeclared names.
     let Program::Module(module) = &program else {
         return Err(vec![Fault {
             start: 0,

@@ -1,13 +1,13 @@
-//! Lines and columns of a source text, from byte offsets. Used by every part that names a place.
+//! Converts byte offsets of a source to lines and columns.
 
 use std::fmt;
 
-/// A place in the original source.
+/// A position in the original source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Line, from 1. Only a line feed ends a line.
+    /// Line, starting at 1. Only line feeds end a line.
     pub line: u32,
-    /// Column, from 1, in characters (Unicode scalar values).
+    /// Column in characters (Unicode scalar values), starting at 1.
     pub column: u32,
 }
 
@@ -17,15 +17,15 @@ impl fmt::Display for Position {
     }
 }
 
-/// Index of a source text. A lookup is a binary search: a minified module is one line, and
-/// counting its characters for each token would be quadratic.
+/// An index of a source text. A lookup is a binary search. Counting characters would take quadratic time for a minified
+/// module, which has only one line.
 pub(crate) struct Lines<'a> {
     text: &'a str,
-    /// Byte offset at which each line starts.
+    /// The byte offset of each line's start.
     starts: Vec<u32>,
-    /// For each character of more than one byte, the offset after it.
+    /// For each multi-byte character, the offset after it.
     wide: Vec<u32>,
-    /// Bytes beyond one a character, summed up to and with the same entry of `wide`.
+    /// The number of additional bytes of all multi-byte characters up to the same entry of `wide`, inclusive.
     surplus: Vec<u32>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Lines<'a> {
         self.text
     }
 
-    /// Position of a byte offset; one past the end is the place after the last character.
+    /// The position of a byte offset. An offset at the end gives the position after the last character.
     pub(crate) fn position(&self, offset: u32) -> Position {
         let offset = offset.min(self.text.len() as u32);
         let line = self.starts.partition_point(|&start| start <= offset);

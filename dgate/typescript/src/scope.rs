@@ -1,7 +1,7 @@
-//! Redeclarations (`let a; let a`), which swc lets pass and the engine reports one at a time.
+//! Finds redeclarations (`let a; let a`), which swc accepts and the engine reports only one at a time.
 //!
-//! Works on the tree as it was written, types and all. Where TypeScript merges declarations (enums,
-//! namespaces, overloads) it is lenient: what remains is for the engine to find.
+//! It works on the original tree with its types. Where TypeScript merges declarations (enums, namespaces and
+//! overloads), it is tolerant, and the engine finds remaining errors.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use swc_core::ecma::visit::{Visit, VisitWith, noop_visit_type};
 use crate::diagnostic::Fault;
 use crate::parse::fault;
 
-/// All redeclarations of a module.
+/// Returns all redeclarations in a module.
 pub(crate) fn check(module: &Module) -> Vec<Fault> {
     let mut scopes = Scopes {
         stack: vec![Scope::new(Kind::Module)],
@@ -26,19 +26,19 @@ pub(crate) fn check(module: &Module) -> Vec<Fault> {
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Module,
-    /// The body of a function, a static block or a namespace: where `var` stops.
+    /// The body of a function, static block or namespace, which is the scope of a `var`.
     Function,
     Block,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Binding {
-    /// `let`, `const`, `class`, an import; a function in a block or at the top of a module.
+    /// `let`, `const`, `class`, an import, or a function in a block or at the top level of a module.
     Lexical,
-    /// A `var`, or a function at the top of a function.
+    /// A `var`, or a function at the top level of a function.
     Var,
     Parameter,
-    /// The parameter of a `catch`, which a `var` may repeat.
+    /// The parameter of a `catch`, which a `var` may redeclare.
     Catch,
     Enum,
 }
@@ -83,7 +83,7 @@ impl Scopes {
         }
     }
 
-    /// A `var` belongs to its function, and collides in every block on the way there.
+    /// A `var` belongs to its function, and conflicts with declarations in every block in between.
     fn declare_var(&mut self, name: &Ident) {
         for scope in self.stack.iter_mut().rev() {
             match scope.names.get(&name.sym) {
@@ -123,7 +123,7 @@ impl Scopes {
         }
     }
 
-    /// A function's name where it is declared: as a `var` at the top of a function.
+    /// Declares the name of a function. At the top level of a function, it is like a `var`.
     fn function_name(&mut self, name: &Ident) {
         let binding = if self.kind() == Kind::Function {
             Binding::Var
@@ -150,7 +150,7 @@ impl Visit for Scopes {
     }
 
     fn visit_ts_import_equals_decl(&mut self, import: &TsImportEqualsDecl) {
-        // Of a namespace's type it may share its name with a value.
+        // An alias for a namespace's type may have the same name as a value.
         if let TsModuleRef::TsExternalModuleRef(_) = import.module_ref {
             self.declare(&import.id, Binding::Lexical);
         }
@@ -164,7 +164,7 @@ impl Visit for Scopes {
     }
 
     fn visit_fn_decl(&mut self, function: &FnDecl) {
-        // Without a body it is an overload or ambient.
+        // A function without a body is an overload or an ambient declaration.
         if function.function.body.is_some() && !function.declare {
             self.function_name(&function.ident);
             function.function.visit_with(self);
@@ -292,7 +292,7 @@ impl Visit for Scopes {
     fn visit_catch_clause(&mut self, clause: &CatchClause) {
         self.within(Kind::Block, |scopes| {
             match &clause.param {
-                // A `var` may repeat a plain name, but no part of a pattern.
+                // A `var` may redeclare a simple parameter, but not parts of a pattern.
                 Some(name @ Pat::Ident(_)) => scopes.pattern(name, Binding::Catch),
                 Some(pattern) => scopes.pattern(pattern, Binding::Lexical),
                 None => {}

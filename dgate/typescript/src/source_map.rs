@@ -1,26 +1,25 @@
-//! Where each piece of the emitted code came from, kept small: a live module holds one for as long
-//! as it serves, and only an exception reads it.
+//! A compact source map. Every active module keeps one, but only exceptions use it.
 
 use crate::position::Position;
 
-/// Maps places of the emitted code back to the source.
+/// Maps positions in the generated code to the source.
 ///
-/// About four bytes an entry; a lookup decodes one line. `Send + Sync`, and immutable.
+/// Needs about four bytes per entry. A lookup decodes one line. The map is `Send + Sync` and immutable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceMap {
-    /// Start of each generated line in `data`, and the end of the last.
+    /// The start of each generated line in `data`, and the end of the last one.
     lines: Box<[u32]>,
-    /// Entries: generated column, original line, original column, each as a difference from the
-    /// entry before it on the same line; zigzag, seven bits a byte.
+    /// Entries with the generated column, the original line and the original column. Each number is the difference from
+    /// the previous entry on the same line, in zigzag encoding with seven bits per byte.
     data: Box<[u8]>,
 }
 
 impl SourceMap {
-    /// The place in the source that the code at `line` and `column` was written from.
+    /// The position in the source from which the code at `line` and `column` was generated.
     ///
-    /// Both lines and both columns count from 1. The given column counts UTF-8 bytes, since that
-    /// is what QuickJS-ng puts in a stack; the one returned counts characters, as people do.
-    /// `None` where the line has nothing of the source, as in a helper that the compiler added.
+    /// Lines and columns start at 1. The given column counts UTF-8 bytes, as in stack traces of QuickJS-ng; the
+    /// returned one counts characters. `None` if the line has no code from the source, such as a helper function of the
+    /// compiler.
     #[must_use]
     pub fn original(&self, line: u32, column: u32) -> Option<(u32, u32)> {
         let line = line.checked_sub(1)? as usize;
@@ -32,7 +31,7 @@ impl SourceMap {
             for part in &mut entry {
                 *part += take(&mut rest)?;
             }
-            // A column before the first entry is indentation: the first entry is nearest.
+            // A column before the first entry is indentation, so the first entry is the nearest one.
             if found.is_some() && entry[0] > i64::from(column) {
                 break;
             }
@@ -41,14 +40,14 @@ impl SourceMap {
         found
     }
 
-    /// Bytes it holds on the heap.
+    /// Its heap memory in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.data.len() + self.lines.len() * size_of::<u32>()
     }
 
-    /// From places in the order of the generated code: generated line and column, both from 1,
-    /// with the original place.
+    /// Builds a map from positions in the order of the generated code: generated line and column, starting at 1, and
+    /// the original position.
     pub(crate) fn build(entries: impl IntoIterator<Item = (u32, u32, Position)>) -> Self {
         let mut lines = vec![0];
         let mut data = Vec::new();
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn crosses_threads() {
+    fn is_send_and_sync() {
         fn both<T: Send + Sync>() {}
         both::<SourceMap>();
     }

@@ -1,12 +1,11 @@
-//! A route with a stack of one's own: hooks as functions, a native plugin, traffic layers and the
-//! upstream client, each a tower layer, outermost first.
+//! A route with its own stack: hooks as functions, a plugin, traffic layers and an upstream.
 //!
 //! ```text
-//! cargo run -p example-custom-stack                                         # two echo upstreams inside
-//! cargo run -p example-custom-stack http://10.0.0.1:80 http://10.0.0.2:80   # or two of yours
-//! curl -i http://127.0.0.1:8080/orders/7                            # upstreams in turns
-//! curl -i -H 'X-Region: eu' http://127.0.0.1:8080/orders/7          # always the first
-//! curl -i --data-binary @Cargo.lock http://127.0.0.1:8080/orders/   # too large: the error handler
+//! cargo run -p example-custom-stack                                         # with two echo upstreams
+//! cargo run -p example-custom-stack http://10.0.0.1:80 http://10.0.0.2:80   # or with your upstreams
+//! curl -i http://127.0.0.1:8080/orders/7                            # the upstreams take turns
+//! curl -i -H 'X-Region: eu' http://127.0.0.1:8080/orders/7          # always the first upstream
+//! curl -i --data-binary @Cargo.lock http://127.0.0.1:8080/orders/   # too large: the error handler responds
 //! ```
 
 use axum::extract::Request as AxumRequest;
@@ -40,7 +39,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// What happens to an order, from the outside in.
+/// The stack for orders, outermost layer first.
 fn orders(first: &str, second: &str) -> Result<Pipeline, BoxError> {
     let eu: Target = first.parse()?;
     let nearest = move |_ctx: Exchange, head: Parts| {
@@ -50,14 +49,14 @@ fn orders(first: &str, second: &str) -> Result<Pipeline, BoxError> {
     };
     let request_id = RequestId::new(RequestIdConfig::default(), &Setup::default())?;
     Ok(Pipeline::builder()
-        // Outermost, so that it answers for whatever fails below.
+        // Outermost, so that it handles all errors below.
         .layer(ErrorHandlerLayer::from_fn(friendly))
-        // Before anything that could read a body.
+        // Before all layers that may read a body.
         .layer(BodyLimitLayer::new(16 * 1024))
-        // For all attempts together.
+        // One time limit for all attempts together.
         .layer(TimeoutLayer::deadline(Duration::from_secs(3)))
         .layer(ModuleLayer::plugin(request_id))
-        // What is inside runs again for each attempt.
+        // The following layers run again for each attempt.
         .layer(RetryLayer::new(RetryConfig::default().attempts(3)))
         .layer(FetchUpstreamLayer::from_fn(nearest))
         .service(
@@ -68,7 +67,7 @@ fn orders(first: &str, second: &str) -> Result<Pipeline, BoxError> {
         ))
 }
 
-/// An answer of our own for what went wrong, with the status that it would have had.
+/// A custom error response with the original status.
 async fn friendly(ctx: Exchange, error: Error) -> Result<Response, Error> {
     let text = format!("sorry ({}), ask for {}\n", error.code(), ctx.id());
     let mut response = Response::new(Body::from(text));
@@ -76,7 +75,7 @@ async fn friendly(ctx: Exchange, error: Error) -> Result<Response, Error> {
     Ok(response)
 }
 
-/// An upstream that says who it is and what arrived; gives its URL.
+/// An echo upstream that returns its name and the received request. Returns its URL.
 async fn echo(name: &'static str) -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -1,12 +1,12 @@
-//! A gateway inside an axum application: axum answers its own routes, the gateway everything else.
-//! The gateway is a tower `Service`; it opens no listener and starts no thread here.
+//! A gateway inside an axum application: axum handles its own routes, and the gateway all others. The gateway is a
+//! tower `Service`, without a listener or threads of its own.
 //!
 //! ```text
-//! cargo run -p example-embedded-axum                                   # an echo upstream on :9000
-//! UPSTREAM=http://example.org cargo run -p example-embedded-axum       # or an upstream of yours
+//! cargo run -p example-embedded-axum                                   # with its own echo upstream on port 9000
+//! UPSTREAM=http://example.org cargo run -p example-embedded-axum       # or with your upstream
 //! curl http://127.0.0.1:8080/healthz        # axum
-//! curl http://127.0.0.1:8080/api/users      # the gateway, by dgate.yaml
-//! curl http://127.0.0.1:8080/elsewhere      # the gateway: no route, a problem document
+//! curl http://127.0.0.1:8080/api/users      # the gateway, with a route from dgate.yaml
+//! curl http://127.0.0.1:8080/elsewhere      # the gateway without a matching route: 404
 //! ```
 
 use axum::Router;
@@ -24,19 +24,19 @@ async fn main() -> Result<(), BoxError> {
     if std::env::var_os("UPSTREAM").is_none() {
         echo().await?;
     }
-    // Everything that is wrong with the file is in the error, a line each: nothing is half-started.
+    // If the file has errors, `build` returns all of them, one per line, and nothing is started.
     let gateway = DGate::builder().config_file(CONFIG).build().await?;
     let app = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .fallback_service(gateway)
-        // Without the peer address there is no client IP and no X-Forwarded-For.
+        // Without the peer address, the gateway does not know the client address and cannot send X-Forwarded-For.
         .into_make_service_with_connect_info::<SocketAddr>();
     println!("try: curl http://{LISTEN}/healthz http://{LISTEN}/api/users");
     axum::serve(TcpListener::bind(LISTEN).await?, app).await?;
     Ok(())
 }
 
-/// An upstream that says what arrived, at the address that dgate.yaml has.
+/// An echo upstream at the address in dgate.yaml.
 async fn echo() -> std::io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:9000").await?;
     let app = Router::new().fallback(async |req: Request| {

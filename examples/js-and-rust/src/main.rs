@@ -1,10 +1,10 @@
-//! A TypeScript module and a native plugin on one stack: the same hooks, the same layer, one `ctx.state`.
+//! A TypeScript module and a Rust plugin on one route. They have the same hooks and share `ctx.state`.
 //!
 //! ```text
-//! cargo run -p example-js-and-rust                       # an echo upstream inside
-//! cargo run -p example-js-and-rust http://example.org    # or an upstream of yours
-//! curl -i http://127.0.0.1:8080/orders/7                       # the module refuses: who are you?
-//! curl -i -H 'X-Customer: Ann' http://127.0.0.1:8080/orders/7  # through both, and enriched on the way back
+//! cargo run -p example-js-and-rust                       # with its own echo upstream
+//! cargo run -p example-js-and-rust http://example.org    # or with your upstream
+//! curl -i http://127.0.0.1:8080/orders/7                       # the module rejects it
+//! curl -i -H 'X-Customer: Ann' http://127.0.0.1:8080/orders/7  # passes both, and gets an enriched response
 //! ```
 
 use axum::extract::Request as AxumRequest;
@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 const LISTEN: &str = "127.0.0.1:8080";
 
-/// Looks up the plan of a customer that the module has found out.
+/// Looks up the plan of the customer that the module has identified.
 struct Plans;
 
 #[plugin]
@@ -64,18 +64,18 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// What happens to an order, from the outside in.
+/// The stack for orders, outermost layer first.
 async fn orders(upstream: &str) -> Result<Pipeline, BoxError> {
     let enrich = Path::new(env!("CARGO_MANIFEST_DIR")).join("enrich.ts");
     Ok(Pipeline::builder()
-        // Outermost: it refuses strangers, and answers for what fails further in.
+        // Outermost: it rejects unknown customers, and handles errors of the inner layers.
         .layer(ModuleLayer::new(JsModule::load(enrich).await?))
-        // Inside it, where the customer is known.
+        // Inside the module, because it needs the customer.
         .layer(ModuleLayer::plugin(Plans))
         .service(Upstream::builder().endpoint(upstream).build()?))
 }
 
-/// An upstream that says what arrived; gives its URL.
+/// An echo upstream. Returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

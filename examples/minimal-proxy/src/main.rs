@@ -1,8 +1,8 @@
 //! The smallest gateway: every path goes to one upstream.
 //!
 //! ```text
-//! cargo run -p example-minimal-proxy                        # an echo upstream inside
-//! cargo run -p example-minimal-proxy http://example.org     # or an upstream of yours
+//! cargo run -p example-minimal-proxy                        # with its own echo upstream
+//! cargo run -p example-minimal-proxy http://example.org     # or with your upstream
 //! curl http://127.0.0.1:8080/hello
 //! ```
 
@@ -19,7 +19,7 @@ async fn main() -> Result<(), BoxError> {
         None => echo().await?,
     };
     println!("{LISTEN} proxies to {upstream}; try: curl http://{LISTEN}/hello");
-    // Listens on all cores, until SIGTERM or Ctrl-C; requests in flight finish.
+    // Listens on all cores until SIGTERM or Ctrl-C. Requests in flight finish.
     DGate::builder()
         .proxy("/**", upstream)
         .serve(LISTEN)
@@ -27,7 +27,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// An upstream that says what arrived; gives its URL.
+/// An echo upstream. Returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

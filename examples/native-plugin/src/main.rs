@@ -1,11 +1,10 @@
-//! A plugin in Rust: a typed configuration, three of the five hooks as plain `async fn`s, and its use
-//! by name in `dgate.yaml`, beside `Cargo.toml`.
+//! A plugin in Rust with a typed configuration and three hooks. `dgate.yaml`, beside `Cargo.toml`, uses it by its name.
 //!
 //! ```text
-//! cargo run -p example-native-plugin                        # an echo upstream inside
-//! cargo run -p example-native-plugin http://example.org     # or an upstream of yours
-//! curl -i http://127.0.0.1:8080/                            # refused: no tenant
-//! curl -i -H 'X-Tenant: acme' http://127.0.0.1:8080/        # goes on, with X-Tenant-Plan for the upstream
+//! cargo run -p example-native-plugin                        # with its own echo upstream
+//! cargo run -p example-native-plugin http://example.org     # or with your upstream
+//! curl -i http://127.0.0.1:8080/                            # rejected: no tenant
+//! curl -i -H 'X-Tenant: acme' http://127.0.0.1:8080/        # the upstream gets X-Tenant-Plan
 //! ```
 
 use axum::extract::Request as AxumRequest;
@@ -31,7 +30,7 @@ struct TenantConfig {
     plans: BTreeMap<String, String>,
 }
 
-/// Lets known tenants pass, and tells the upstream their plan.
+/// Passes only known tenants, and sends their plan to the upstream.
 struct Tenant {
     header: HeaderName,
     plans: BTreeMap<String, String>,
@@ -42,7 +41,7 @@ impl Plugin for Tenant {
     const NAME: &'static str = "tenant";
     type Config = TenantConfig;
 
-    /// Once for each place that uses it. An error here refuses the configuration.
+    /// Runs once for each place that lists the plugin. An error rejects the configuration.
     fn new(config: TenantConfig, _setup: &Setup) -> Result<Self, BoxError> {
         Ok(Self {
             header: config.header.parse()?,
@@ -57,7 +56,7 @@ impl Plugin for Tenant {
             let answer = (StatusCode::UNAUTHORIZED, "no such tenant\n");
             return Err(Interrupt::reply(answer)); // nothing further in runs
         };
-        // For the hooks that come later, those of JavaScript modules included.
+        // For later hooks, including those of JavaScript modules.
         ctx.state().insert("tenant".into(), name.as_str().into());
         req.headers_mut().insert("x-tenant-plan", plan.parse()?); // `?` fails the request
         Ok(req)
@@ -72,7 +71,7 @@ impl Plugin for Tenant {
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         eprintln!("tenant {:?}: {err}", ctx.state().get("tenant"));
-        Err(err) // not answered here: the next handler outward is asked
+        Err(err) // the next error handler further out decides
     }
 }
 
@@ -97,7 +96,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// An upstream that says what arrived; gives its URL.
+/// An echo upstream. Returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

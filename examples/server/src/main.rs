@@ -1,13 +1,13 @@
-//! The example server: everything that exists, switched on through the builder, with its echo upstream
-//! inside. Namespaces, domains, services and routes are in `dgate.yaml` beside `Cargo.toml`.
+//! The complete gateway with all features, an echo upstream and a plugin of its own. Namespaces, domains, services
+//! and routes are in `dgate.yaml` beside `Cargo.toml`.
 //!
 //! ```text
-//! cargo run -p example-server                         # or with the URL of an upstream of yours
-//! curl -i http://127.0.0.1:8080/users/7               # a proxied answer
-//! curl -i http://127.0.0.1:8080/hello/Ann             # a plugin of its own answers
-//! curl -i http://127.0.0.1:8080/orders/7              # a stack of its own
-//! curl -i http://127.0.0.1:8080/down                  # an upstream that is down: 502, a problem document
-//! curl -i -H 'Host: shop.test' http://127.0.0.1:8080/items/7     # another namespace, by its domain
+//! cargo run -p example-server                         # add the URL of an upstream to use it
+//! curl -i http://127.0.0.1:8080/users/7               # a proxied response
+//! curl -i http://127.0.0.1:8080/hello/Ann             # the plugin responds
+//! curl -i http://127.0.0.1:8080/orders/7              # a route with its own stack
+//! curl -i http://127.0.0.1:8080/down                  # an unavailable upstream: 502
+//! curl -i -H 'Host: shop.test' http://127.0.0.1:8080/items/7     # another namespace, selected by the host
 //! curl http://127.0.0.1:9080/api/v1/route             # the Admin API; also /metrics, /readyz
 //! ```
 
@@ -45,10 +45,10 @@ async fn main() -> Result<(), BoxError> {
     println!("try: curl -i http://{LISTEN}/users/7   and: curl http://{ADMIN}/api/v1/route");
     DGate::builder()
         .loaded(loaded) // the configuration, and the resources in it
-        .plugin::<Greeting>() // `request-id` is registered already
+        .plugin::<Greeting>() // `request-id` is already registered
         .layer(tower_http::compression::CompressionLayer::new()) // any tower-http layer …
-        .layer(layer_fn(Marked)) // … and one of our own
-        .route("/orders/**", orders(&upstream)?) // a stack beside the routes of the file
+        .layer(layer_fn(Marked)) // … or your own
+        .route("/orders/**", orders(&upstream)?) // a route with its own stack
         .proxy("/raw/**", &*upstream)
         .admin(Admin::on(ADMIN))
         .serve(LISTEN)
@@ -56,7 +56,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// A stack of one's own, outermost first.
+/// A custom stack, outermost layer first.
 fn orders(upstream: &str) -> Result<Pipeline, BoxError> {
     let kind = (HeaderName::from_static("x-stack"), "orders".parse()?);
     let upstream = Upstream::builder().endpoint(upstream).build()?;
@@ -89,7 +89,7 @@ impl Plugin for Greeting {
     }
 }
 
-/// A layer that knows nothing of DGate: it marks each request that passes.
+/// A layer that does not depend on DGate. It adds a header to each request.
 #[derive(Clone)]
 struct Marked<S>(S);
 
@@ -107,7 +107,7 @@ impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for Marked<S> {
     }
 }
 
-/// An upstream that says what arrived; gives its URL.
+/// An echo upstream. Returns its URL.
 async fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);

@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves, behind an authentication of the program's own.
+//! The plugin without a gateway: a layer in a stack that axum serves, after the program's own authentication.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-acl --example acl
@@ -27,7 +27,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// In place of an authentication: believes what the client says.
+/// Replaces real authentication: trusts the group in the request.
 fn recognised(mut req: Request) -> Request {
     let group = req.headers().get("x-group").and_then(|v| v.to_str().ok());
     if let Some(group) = group.map(str::to_owned) {

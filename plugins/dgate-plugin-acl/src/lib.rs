@@ -1,6 +1,6 @@
-//! `acl`: only consumers of some groups, or all but those of some.
+//! `acl`: allows or denies consumers by their groups.
 //!
-//! It looks at whom an authentication plugin before it has recognised, so it is listed after that one.
+//! It uses the consumer that an authentication plugin has recognised, so list it after that plugin.
 //!
 //! ```
 //! use dgate_core::exchange::{Client, Identity};
@@ -28,25 +28,25 @@ use dgate_core::{
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Lets consumers of some groups through, or all but those of some, and refuses the others with 403 `forbidden`.
+/// Allows or denies requests by the groups of the consumer.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AclConfig {
-    /// Groups that are let through: a consumer needs one of them. Empty means all that are not in `deny`.
+    /// Allowed groups. A consumer needs one of them. Empty: all that are not in `deny`.
     pub allow: Vec<String>,
-    /// Groups that are refused, also when the consumer is in one of `allow`.
+    /// Denied groups, even if the consumer is in an allowed one.
     pub deny: Vec<String>,
 }
 
 impl AclConfig {
-    /// Lets these groups through as well.
+    /// Also allows these groups.
     pub fn allow(mut self, groups: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.allow.extend(groups.into_iter().map(Into::into));
         self
     }
 
-    /// Refuses these groups as well.
+    /// Also denies these groups.
     pub fn deny(mut self, groups: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.deny.extend(groups.into_iter().map(Into::into));
         self
@@ -58,10 +58,10 @@ impl AclConfig {
 pub struct Acl(AclConfig);
 
 impl Acl {
-    /// A plugin with these groups.
+    /// Creates the plugin.
     ///
     /// # Errors
-    /// Nothing in `allow` and `deny`.
+    /// Both `allow` and `deny` are empty.
     pub fn new(config: AclConfig) -> Result<Self, FieldError> {
         if config.allow.is_empty() && config.deny.is_empty() {
             let text = "nothing is restricted: list groups in `allow` or `deny`";
@@ -70,7 +70,7 @@ impl Acl {
         Ok(Self(config))
     }
 
-    /// Whether a consumer is let through. Lists of groups are short: looking through both beats hashing.
+    /// Whether a consumer may pass. The lists are short, so a linear search is faster than hashing.
     fn lets(&self, who: &Identity) -> bool {
         let Self(AclConfig { allow, deny }) = self;
         let among = |groups: &[String]| who.groups.iter().any(|group| groups.contains(group));
@@ -90,9 +90,9 @@ impl Plugin for Acl {
     fn guard(&self, ctx: &Exchange, _: &mut Request) -> Flow<Guard> {
         let why = match ctx.identity() {
             Some(who) if self.lets(who) => return Ok(Guard::Passed),
-            Some(_) => "the consumer is in no group that may have this",
-            // No 401: this plugin takes no credentials that it could ask for.
-            None => "the request is of no consumer",
+            Some(_) => "no group of the consumer is allowed",
+            // Not 401, because this plugin does not know which credentials to request.
+            None => "the request has no authenticated consumer",
         };
         Err(Error::new(ErrorKind::Forbidden).with_detail(why).into())
     }

@@ -1,4 +1,4 @@
-//! `acl` in a pipeline: which groups are let through.
+//! Tests of `acl` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -16,7 +16,7 @@ fn plug(config: Value) -> Result<Plugged, BoxError> {
     entry.plug(config, &Setup::default())
 }
 
-/// The status for a consumer with these groups; for none without them.
+/// The status for a consumer with these groups, or for a request without a consumer.
 async fn status(config: Value, groups: Option<&[&str]>) -> u16 {
     let layer = plug(config).unwrap();
     let stack = layer.layer(Pipeline::handler(|_: Exchange| async { "ok" }));
@@ -35,7 +35,7 @@ async fn status(config: Value, groups: Option<&[&str]>) -> u16 {
 }
 
 #[tokio::test]
-async fn one_allowed_group_is_enough_and_a_denied_one_too_much() {
+async fn one_allowed_group_passes_and_one_denied_group_does_not() {
     let allow = json!({"allow": ["staff", "gold"]});
     let deny = json!({"deny": ["suspended"]});
     let both = json!({"allow": ["staff"], "deny": ["suspended"]});
@@ -58,13 +58,13 @@ async fn one_allowed_group_is_enough_and_a_denied_one_too_much() {
 }
 
 #[tokio::test]
-async fn nobody_is_no_consumer_of_any_list() {
+async fn rejects_requests_without_a_consumer() {
     assert_eq!(status(json!({"allow": ["staff"]}), None).await, 403);
     assert_eq!(status(json!({"deny": ["suspended"]}), None).await, 403);
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn reports_configuration_errors() {
     for config in [json!({}), json!({"allow": [], "deny": []})] {
         let error = plug(config).err().unwrap();
         assert!(error.downcast_ref::<FieldError>().is_some());

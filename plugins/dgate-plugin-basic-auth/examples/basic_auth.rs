@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves.
+//! The plugin without a gateway: a layer in a stack that axum serves.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-basic-auth --example basic_auth
@@ -13,10 +13,10 @@ use tower::Layer;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // A program that stores passwords stores `BasicCredential::hashed`.
+    // To store passwords, use `BasicCredential::hashed`.
     let password = Credential::Basic(BasicCredential::new("ann", "open sesame"));
     let consumers = Consumers::new(vec![Consumer::new("ann", vec![password])]);
-    let consumers = consumers.map_err(|_| "a user is there twice")?;
+    let consumers = consumers.map_err(|_| "a user exists twice")?;
     let basic_auth = BasicAuth::new(BasicAuthConfig::default())?.among(consumers.into());
     let stack = Pipeline::builder()
         .layer(ModuleLayer::plugin(basic_auth))

@@ -1,4 +1,4 @@
-//! `basic-auth`: only requests with the user name and password of a consumer (RFC 7617).
+//! The plugin `basic-auth` authenticates consumers by user name and password (RFC 7617).
 //!
 //! ```
 //! use dgate_core::consumer::{BasicCredential, Consumer, Consumers, Credential};
@@ -17,38 +17,35 @@
 //! # Ok(()) }
 //! ```
 
-mod password;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dgate_core::authenticate::{self, Access, Proof};
 use dgate_core::consumer::{BasicCredential, Consumers, Credential, Found};
+use dgate_core::key::{Key, Keys};
+use dgate_core::password::{self, Limits, Verdict, Verifier};
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
 use http::{HeaderMap, HeaderValue, header};
-use password::Verdict;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use std::sync::Arc;
+use sha2::{Digest, Sha256};
+use std::sync::{Arc, LazyLock};
 
-/// Longer than any password may be: a hash of more is only work.
+/// Longer passwords are rejected without hashing them.
 const MAX_PASSWORD: usize = 4096;
 const WRONG: Proof = Proof::Wrong("wrong user name or password");
 const MALFORMED: Proof = Proof::Wrong("the credentials are malformed");
 
-/// Lets requests with the user name and password of a consumer through (RFC 7617), and refuses the others with 401
-/// `unauthorized`.
+/// Authenticates consumers by user name and password (RFC 7617).
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BasicAuthConfig {
-    /// What browsers show when they ask for a password. Default `dgate`.
+    /// Name that browsers show when they ask for a password. Default `dgate`.
     pub realm: String,
-    /// Takes the header `Authorization` out of the request before it goes on. Default true.
+    /// Removes the header `Authorization` from the request. Default true.
     pub hide_credentials: bool,
-    /// Name of the consumer that requests without a password pass as; absent, they are refused. A wrong password is
-    /// refused in any case.
+    /// Consumer for requests without credentials. Without it, they are rejected. Invalid credentials are always
+    /// rejected.
     pub anonymous: Option<String>,
 }
 
@@ -63,13 +60,13 @@ impl Default for BasicAuthConfig {
 }
 
 impl BasicAuthConfig {
-    /// With this realm.
+    /// Sets the realm.
     pub fn realm(mut self, realm: impl Into<String>) -> Self {
         self.realm = realm.into();
         self
     }
 
-    /// Requests without a password pass as this consumer.
+    /// Sets the consumer for requests without a password.
     pub fn anonymous(mut self, consumer: impl Into<String>) -> Self {
         self.anonymous = Some(consumer.into());
         self
@@ -78,9 +75,9 @@ impl BasicAuthConfig {
 
 /// The plugin `basic-auth`.
 ///
-/// Passwords that have a hash are verified on threads of their own, as many at a time as half the cores can, for all
-/// stacks of the process together; 128 more wait for at most 5 s, 16 of them of one client address, and what is above
-/// that is refused with 503 `overloaded`. One that was right is not verified again for 60 s.
+/// Hashed passwords are verified on separate threads, on at most half of the cores for the whole process. 128 requests can
+/// wait for up to 5 s, 16 of them from one client address. Further requests get 503 `overloaded`. Correct passwords are
+/// cached for 60 s.
 #[derive(Clone, Debug)]
 pub struct BasicAuth {
     access: Access,
@@ -89,10 +86,10 @@ pub struct BasicAuth {
 }
 
 impl BasicAuth {
-    /// A plugin that asks for passwords.
+    /// Creates the plugin.
     ///
     /// # Errors
-    /// A realm that cannot stand in a header.
+    /// The realm is not valid in a header.
     pub fn new(config: BasicAuthConfig) -> Result<Self, FieldError> {
         let quoted = config.realm.replace('\\', r"\\").replace('"', "\\\"");
         let challenge = format!("Basic realm=\"{quoted}\", charset=\"UTF-8\"");
@@ -107,14 +104,14 @@ impl BasicAuth {
         })
     }
 
-    /// Looks for consumers here and not in the exchange's route: for a stack of one's own.
+    /// Uses these consumers instead of those of the exchange's route. For stacks outside a gateway.
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
     }
 
-    /// The consumer of a user name, and the password to verify: in the place of a user that is not there another one's,
-    /// which takes as long.
+    /// Finds the consumer and the password of a user name. For an unknown name, it returns the password of another user,
+    /// because verifying that takes as long.
     fn user<'a>(
         &'a self,
         ctx: &'a Exchange,
@@ -138,14 +135,14 @@ impl BasicAuth {
     }
 }
 
-/// What a request shows.
+/// The credentials of a request.
 enum Shown {
     Nothing,
     Malformed,
     User { name: String, password: String },
 }
 
-/// The one user name and password of a request. What has another scheme is for somebody else.
+/// Reads the user name and the password. Headers with other schemes are for other plugins.
 fn shown(ctx: &Exchange, headers: &HeaderMap) -> Shown {
     let basic = |value: &HeaderValue| {
         let (scheme, text) = value.as_bytes().split_first_chunk::<6>()?;
@@ -161,14 +158,48 @@ fn shown(ctx: &Exchange, headers: &HeaderMap) -> Shown {
             false => Shown::Nothing,
         };
     };
-    let decoded = STANDARD.decode(text).ok();
-    let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-    match decoded.as_deref().and_then(|text| text.split_once(':')) {
-        Some((name, password)) if password.len() <= MAX_PASSWORD => Shown::User {
-            name: name.to_owned(),
-            password: password.to_owned(),
-        },
+    match password::of_header(&text) {
+        Some((name, password)) if password.len() <= MAX_PASSWORD => Shown::User { name, password },
         _ => Shown::Malformed,
+    }
+}
+
+/// Shared by the whole process, because all routes and namespaces use the same cores.
+static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    Verifier::new(Limits {
+        at_once: (cores / 2).max(1),
+        waiting: 128,
+        of_one: 16,
+    })
+});
+
+/// Whether a password is correct according to the cache, or to a credential without a hash.
+fn is_known(basic: &BasicCredential, password: &str) -> bool {
+    match (&basic.password_hash, &basic.password) {
+        (Some(hash), _) => VERIFIER.is_known(hash, password),
+        // Only programs have credentials without a hash. They are never stored.
+        (None, Some(plain)) => Sha256::digest(plain) == Sha256::digest(password),
+        (None, None) => false,
+    }
+}
+
+/// Verifies a password. `exists` is false if the credential belongs to another user, and the result is then never `Right`.
+async fn verify(
+    basic: &BasicCredential,
+    password: String,
+    exists: bool,
+    ctx: &Exchange,
+) -> Verdict {
+    /// For IPv6, a client is a /64 network.
+    static CLIENTS: LazyLock<Keys> = LazyLock::new(|| Keys::new(Key::ClientIp));
+    match &basic.password_hash {
+        Some(hash) => {
+            let client = CLIENTS.of(ctx, &HeaderMap::new());
+            VERIFIER.verify(hash, password, exists, client).await
+        }
+        None if exists && is_known(basic, &password) => Verdict::Right,
+        None => Verdict::Wrong,
     }
 }
 
@@ -186,14 +217,14 @@ impl Plugin for BasicAuth {
         self.anonymous.as_deref()
     }
 
-    /// Everything but a password that has to be verified.
+    /// Decides all requests except those with a password that has to be verified.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let proof = match shown(ctx, req.headers()) {
             Shown::Nothing => Proof::Missing,
             Shown::Malformed => MALFORMED,
             Shown::User { name, password } => match self.user(ctx, &name) {
                 None => WRONG,
-                Some((Some(found), basic)) if password::is_known(basic, &password) => found.into(),
+                Some((Some(found), basic)) if is_known(basic, &password) => found.into(),
                 Some(_) => return Ok(Guard::Undecided),
             },
         };
@@ -203,22 +234,20 @@ impl Plugin for BasicAuth {
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         let Shown::User { name, password } = shown(ctx, req.headers()) else {
-            return Err(Error::new(ErrorKind::Internal).into()); // the guard has decided on it
+            return Err(Error::new(ErrorKind::Internal).into()); // the guard decides all others
         };
         let proof = match self.user(ctx, &name) {
             None => WRONG,
-            Some((found, basic)) => {
-                match password::verify(basic, password, found.is_some(), ctx).await {
-                    Verdict::Right => found.map_or(WRONG, Proof::from),
-                    Verdict::Wrong => WRONG,
-                    Verdict::Busy => {
-                        return Err(Error::new(ErrorKind::Overloaded)
-                            .with_detail("too many passwords are being verified")
-                            .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
-                            .into());
-                    }
+            Some((found, basic)) => match verify(basic, password, found.is_some(), ctx).await {
+                Verdict::Right => found.map_or(WRONG, Proof::from),
+                Verdict::Wrong => WRONG,
+                Verdict::Busy => {
+                    return Err(Error::new(ErrorKind::Overloaded)
+                        .with_detail("too many passwords are being verified")
+                        .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
+                        .into());
                 }
-            }
+            },
         };
         self.admit(ctx, &mut req, proof)?;
         Ok(req)

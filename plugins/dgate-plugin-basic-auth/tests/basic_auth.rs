@@ -1,4 +1,4 @@
-//! `basic-auth` in a pipeline: who is let through, and what goes on to the upstream.
+//! Tests `basic-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tower::{Layer, ServiceExt};
 
-/// Answers with the headers that it got.
+/// Responds with the headers of the request.
 struct Echo;
 
 impl Answer for Echo {
@@ -23,9 +23,9 @@ impl Answer for Echo {
     }
 }
 
-/// `ann` with a hash of `pa:ss`, `bob` with the password `plain` as a program declares it, and `guest`.
+/// `ann` with a password hash, `bob` with a plain password as in a program, and `guest`.
 fn consumers() -> Arc<Consumers> {
-    let hash = bcrypt::hash("pa:ss", 4).unwrap();
+    let hash = dgate_core::password::hash("pa:ss").unwrap();
     let user = |name: &str, basic| Consumer::new(name, vec![Credential::Basic(basic)]);
     let ann = user("ann", BasicCredential::hashed("Änn", hash));
     let bob = user("bob", BasicCredential::new("bob", "plain"));
@@ -54,7 +54,7 @@ fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
 }
 
 #[tokio::test]
-async fn a_right_password_is_the_consumer_and_stays_behind() {
+async fn accepts_correct_passwords_and_hides_them_from_the_upstream() {
     for (user, password, who) in [("Änn", "pa:ss", "ann"), ("bob", "plain", "bob")] {
         let value = basic(user, password).replace("Basic", "bAsIc");
         let answer = ask(json!({}), consumers(), &[&value]).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_right_password_is_the_consumer_and_stays_behind() {
 }
 
 #[tokio::test]
-async fn all_else_is_refused_with_a_challenge() {
+async fn rejects_all_other_requests_with_a_challenge() {
     let long = basic("bob", &"x".repeat(5000));
     let bob = basic("bob", "plain");
     for values in [
@@ -101,16 +101,16 @@ async fn all_else_is_refused_with_a_challenge() {
 }
 
 #[tokio::test]
-async fn without_users_nobody_is_let_in() {
+async fn rejects_all_requests_without_consumers() {
     let none = Arc::new(Consumers::default());
     let error = ask(json!({}), none, &[&basic("bob", "plain")]).await;
     assert_eq!(error.unwrap_err().status(), 401);
 }
 
 #[tokio::test]
-async fn without_a_password_a_request_passes_as_the_anonymous_consumer() {
+async fn requests_without_a_password_use_the_anonymous_consumer() {
     let config = json!({"anonymous": "guest"});
-    // What is for another scheme is no password, and goes on.
+    // Credentials with another scheme are forwarded and count as no password.
     for values in [&[][..], &["Bearer xyz"]] {
         let answer = ask(config.clone(), consumers(), values).await.unwrap();
         assert_eq!(header(&answer, "x-consumer-username"), Some("guest"));
@@ -121,7 +121,7 @@ async fn without_a_password_a_request_passes_as_the_anonymous_consumer() {
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn configuration_errors_name_the_field() {
     let mut registry = Registry::default();
     registry.add::<BasicAuth>();
     let entry = registry.get("basic-auth").unwrap();

@@ -1,7 +1,8 @@
-//! `concurrency-limit`: at most so many requests of a key at a time.
+//! `concurrency-limit`: limits the number of concurrent requests per key.
 //!
-//! Not tower's `ConcurrencyLimit`: it queues without bound in `poll_ready`, which does not pass the seam of a
-//! [`Pipeline`](dgate_core::Pipeline), and lets go at the head of the response, while its body still streams.
+//! It does not use tower's `ConcurrencyLimit`, which has an unlimited queue in `poll_ready`, to which a
+//! [`Pipeline`](dgate_core::Pipeline) does not pass readiness. It also stops counting a request at the response head,
+//! while the body still streams.
 //!
 //! ```
 //! use dgate_core::{Body, Error, Exchange, Pipeline};
@@ -42,22 +43,21 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Lets at most so many requests of a key be in flight, and refuses the others with 503 `overloaded`.
+/// Limits the number of requests in flight.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConcurrencyLimitConfig {
-    /// Requests of a key that may be in flight, each until the body of its answer has ended.
+    /// Maximum number of requests in flight per key, until their response bodies have ended.
     pub max_inflight: NonZeroU32,
-    /// Requests of a key that may wait for one of these to end. Default 0.
+    /// Maximum number of waiting requests per key. Default 0.
     #[serde(default)]
     pub queue: u32,
-    /// How long one waits. Default 1s.
+    /// Maximum waiting time. Default 1s.
     #[serde(default = "second")]
     pub queue_timeout: Duration,
-    /// What is counted together: `global`, which is all that passes here, `client_ip` (of IPv6 the network of 64
-    /// bits), `consumer`, `header:NAME` or `route`. Requests without the consumer or header count by their address.
-    /// Default `global`.
+    /// Key of the limit: `global` (one limit for all requests), `client_ip` (IPv6: the /64 network), `consumer`,
+    /// `header:NAME` or `route`. Requests without the consumer or header are limited by address. Default `global`.
     #[serde(default = "all")]
     pub by: Key,
 }
@@ -71,7 +71,7 @@ fn all() -> Key {
 }
 
 impl ConcurrencyLimitConfig {
-    /// At most this many of all requests, without a queue.
+    /// Limits all requests together, without a queue.
     pub fn new(max_inflight: NonZeroU32) -> Self {
         Self {
             max_inflight,
@@ -81,25 +81,25 @@ impl ConcurrencyLimitConfig {
         }
     }
 
-    /// Lets this many wait, each for so long.
+    /// Lets `queue` requests wait, each for at most `timeout`.
     pub fn queue(mut self, queue: u32, timeout: std::time::Duration) -> Self {
         (self.queue, self.queue_timeout) = (queue, timeout.into());
         self
     }
 
-    /// Counts by this.
+    /// Sets the key by which requests are counted.
     pub fn by(mut self, key: Key) -> Self {
         self.by = key;
         self
     }
 }
 
-/// The limit as a layer, and as the plugin `concurrency-limit`. Clones count together.
+/// The limit as a layer and as the plugin `concurrency-limit`. Clones share one limit.
 #[derive(Clone, Debug)]
 pub struct ConcurrencyLimitLayer(Arc<Slots>);
 
 impl ConcurrencyLimitLayer {
-    /// A limit with nothing in flight.
+    /// Creates the limit without requests in flight.
     pub fn new(config: ConcurrencyLimitConfig) -> Self {
         Self(Arc::new(Slots::new(
             config.by,
@@ -173,7 +173,7 @@ impl<S: Inner> Service<Request> for ConcurrencyLimit<S> {
 }
 
 fn refusal(slots: &Slots) -> Error {
-    // When a place will be free is not known; a second is long for a request and short for a client.
+    // It is unknown when a place will be free. One second is longer than most requests, but short for a client.
     Error::new(ErrorKind::Overloaded)
         .with_detail(format!(
             "{} requests are in flight already, which is the limit",

@@ -1,4 +1,5 @@
-//! The places of each key: taken by RAII, waited for in a bounded queue, forgotten when no one has one.
+//! The places per key. A place is free again when its value is dropped. Waiting requests have a limited queue, and
+//! unused keys are removed.
 
 use dgate_core::Key;
 use dgate_core::key::{Bits, Keys};
@@ -10,13 +11,13 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Shards, so that requests of different keys seldom meet at a lock.
+/// Number of shards, so that requests with different keys rarely need the same lock.
 const SHARDS: usize = 64;
 
 type Shard = HashMap<u128, Arc<Slot>, BuildHasherDefault<Bits>>;
 
-/// All places of one limit. What is kept are the keys with a request in it, so their number has the bound that the
-/// requests in flight have.
+/// All places of a limit. It only stores keys with a request, so their number is limited by the number of requests in
+/// flight.
 #[derive(Debug)]
 pub(crate) struct Slots {
     pub(crate) keys: Keys,
@@ -28,12 +29,12 @@ pub(crate) struct Slots {
 
 #[derive(Debug)]
 enum Held {
-    /// All requests have one key: no map, no lock.
+    /// All requests share one key, which needs neither a map nor a lock.
     One(Arc<Slot>),
     Many(Box<[Mutex<Shard>]>),
 }
 
-/// The places of one key, and how many requests wait for one.
+/// The places of one key, and its number of waiting requests.
 #[derive(Debug)]
 struct Slot {
     free: Semaphore,
@@ -66,12 +67,12 @@ impl Slots {
     fn shard(&self, key: u128) -> Option<&Mutex<Shard>> {
         match &self.held {
             Held::One(_) => None,
-            // The map hashes by the lower half of the key.
+            // The map uses the lower half of the key as its hash.
             Held::Many(shards) => Some(&shards[(key >> 64) as usize % SHARDS]),
         }
     }
 
-    /// Comes to the places of a key, without having one.
+    /// Refers to the places of a key without taking one.
     pub(crate) fn visit(self: &Arc<Self>, key: u128) -> Visit {
         let slot = match &self.held {
             Held::One(slot) => slot.clone(),
@@ -88,7 +89,7 @@ impl Slots {
         }
     }
 
-    /// How many keys have a request in flight or waiting.
+    /// Number of keys with a request in flight or waiting.
     #[cfg(test)]
     fn known(&self) -> usize {
         match &self.held {
@@ -98,12 +99,12 @@ impl Slots {
     }
 }
 
-/// Keeps the places of a key from being forgotten.
+/// Keeps the entry of a key from being removed.
 #[derive(Debug)]
 pub(crate) struct Visit {
     slots: Arc<Slots>,
     key: u128,
-    /// Taken on drop alone.
+    /// `None` only during drop.
     slot: Option<Arc<Slot>>,
 }
 
@@ -111,8 +112,8 @@ impl Drop for Visit {
     fn drop(&mut self) {
         let slot = self.slot.take();
         if let (Some(shard), Some(slot)) = (self.slots.shard(self.key), slot) {
-            // Counts go up under this lock alone, and this one goes down under it: the last to leave sees itself and
-            // the map.
+            // The count only increases under this lock, and only decreases here under it. Therefore, the last one sees
+            // exactly two references: its own and that of the map.
             let mut shard = shard.lock();
             if Arc::strong_count(&slot) == 2 {
                 shard.remove(&self.key);
@@ -122,7 +123,7 @@ impl Drop for Visit {
     }
 }
 
-/// One taken place; free again on drop.
+/// A taken place. It is free again on drop.
 #[derive(Debug)]
 pub(crate) struct Place(Visit);
 
@@ -135,7 +136,7 @@ impl Drop for Place {
 }
 
 impl Visit {
-    /// Takes a place if one is free; otherwise the visit again, to wait with.
+    /// Takes a place if one is free. Otherwise returns the visit, with which the request can wait.
     pub(crate) fn take(self) -> Result<Place, Self> {
         let free = self.slot.as_ref().and_then(|s| s.free.try_acquire().ok());
         match free.map(SemaphorePermit::forget) {
@@ -144,7 +145,7 @@ impl Visit {
         }
     }
 
-    /// Waits for a place, behind those who wait already. `None` when the queue is full or the time is over.
+    /// Waits for a place behind earlier requests. `None` if the queue is full or the time is over.
     pub(crate) async fn wait(self) -> Option<Place> {
         {
             let slot = self.slot.as_ref()?;
@@ -158,7 +159,7 @@ impl Visit {
     }
 }
 
-/// One place in the queue.
+/// A place in the queue.
 struct Waiting<'s>(&'s AtomicU32);
 
 impl Drop for Waiting<'_> {
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_without_requests_are_forgotten() {
+    fn removes_keys_without_requests() {
         let slots = Arc::new(Slots::new(Key::ClientIp, 1, 0, Duration::ZERO));
         let first = slots.visit(7).take().unwrap();
         assert!(slots.visit(7).take().is_err());
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_never_hold_more_places_than_there_are() {
+    fn threads_never_exceed_the_limit() {
         let slots = Arc::new(Slots::new(Key::ClientIp, 3, 0, Duration::ZERO));
         let (held, most) = (AtomicU32::new(0), AtomicU32::new(0));
         std::thread::scope(|scope| {
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn keys_with_only_one_who_waited_in_vain_are_forgotten() {
+    async fn removes_keys_after_a_waiting_request_times_out() {
         let slots = Arc::new(Slots::new(Key::ClientIp, 1, 1, Duration::from_secs(1)));
         let place = slots.visit(7).take().unwrap();
         let Err(visit) = slots.visit(7).take() else {

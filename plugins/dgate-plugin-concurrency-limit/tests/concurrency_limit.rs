@@ -1,4 +1,4 @@
-//! `concurrency-limit` through the public API, with paused time: who is let in, who waits, and when a place is free.
+//! Tests of `concurrency-limit` through the public API, with paused time.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tower::{Layer, ServiceExt, service_fn};
 
-/// A service that answers when `gate` lets it, with the plugin around it.
+/// The plugin around a service that responds when `gate` has a permit.
 fn gated(config: Value, gate: &Arc<Semaphore>) -> Pipeline {
     let mut registry = Registry::default();
     registry.add::<ConcurrencyLimitLayer>();
@@ -30,7 +30,7 @@ fn gated(config: Value, gate: &Arc<Semaphore>) -> Pipeline {
     plugged.layer.unwrap().layer(Pipeline::new(inner))
 }
 
-/// The status of the answer, or of the error, when all of the body is read.
+/// The status of the response or error, after the whole body was read.
 async fn from(stack: Pipeline, ip: &'static str) -> u16 {
     let mut client = Client::default();
     client.ip = Some(ip.parse().unwrap());
@@ -46,7 +46,7 @@ async fn from(stack: Pipeline, ip: &'static str) -> u16 {
     }
 }
 
-/// Begins a request and lets it come as far as it can.
+/// Starts a request and lets it run until it waits.
 async fn begin(stack: &Pipeline, ip: &'static str) -> tokio::task::JoinHandle<u16> {
     let task = tokio::spawn(from(stack.clone(), ip));
     for _ in 0..10 {
@@ -56,7 +56,7 @@ async fn begin(stack: &Pipeline, ip: &'static str) -> tokio::task::JoinHandle<u1
 }
 
 #[tokio::test(start_paused = true)]
-async fn refuses_what_is_above_the_limit_at_once() {
+async fn rejects_requests_above_the_limit_at_once() {
     let gate = Arc::new(Semaphore::new(0));
     let stack = gated(json!({"max_inflight": 2}), &gate);
     let held = [
@@ -79,7 +79,7 @@ async fn refuses_what_is_above_the_limit_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn queues_as_many_as_it_is_told_to() {
+async fn queues_the_configured_number_of_requests() {
     let gate = Arc::new(Semaphore::new(0));
     let stack = gated(json!({"max_inflight": 1, "queue": 1}), &gate);
     let first = begin(&stack, "10.0.0.1").await;
@@ -90,7 +90,7 @@ async fn queues_as_many_as_it_is_told_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waits_no_longer_than_the_timeout() {
+async fn waits_at_most_for_the_timeout() {
     let gate = Arc::new(Semaphore::new(0));
     let stack = gated(
         json!({"max_inflight": 1, "queue": 5, "queue_timeout": "200ms"}),
@@ -106,7 +106,7 @@ async fn waits_no_longer_than_the_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_goes_away_leaves_its_place_in_the_queue_and_in_flight() {
+async fn disconnected_clients_free_their_places() {
     let gate = Arc::new(Semaphore::new(0));
     let stack = gated(json!({"max_inflight": 1, "queue": 1}), &gate);
     let first = begin(&stack, "10.0.0.1").await;
@@ -121,7 +121,7 @@ async fn who_goes_away_leaves_its_place_in_the_queue_and_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn counts_each_key_alone() {
+async fn counts_keys_separately() {
     let gate = Arc::new(Semaphore::new(0));
     let stack = gated(json!({"max_inflight": 1, "by": "client_ip"}), &gate);
     let first = begin(&stack, "10.0.0.1").await;
@@ -132,7 +132,7 @@ async fn counts_each_key_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_place_is_free_when_the_body_has_ended_not_before() {
+async fn frees_a_place_after_the_body_has_ended() {
     let gate = Arc::new(Semaphore::new(3));
     let stack = gated(json!({"max_inflight": 1}), &gate);
     let response = stack
@@ -146,7 +146,7 @@ async fn a_place_is_free_when_the_body_has_ended_not_before() {
         "ok"
     );
     assert_eq!(from(stack.clone(), "10.0.0.1").await, 200);
-    // A body that nobody reads is given up with its response.
+    // The body is dropped with its response.
     drop(
         stack
             .clone()
@@ -159,7 +159,7 @@ async fn a_place_is_free_when_the_body_has_ended_not_before() {
 }
 
 #[test]
-fn refuses_what_is_no_configuration() {
+fn rejects_invalid_configurations() {
     let mut registry = Registry::default();
     registry.add::<ConcurrencyLimitLayer>();
     let entry = registry.get("concurrency-limit").unwrap();

@@ -1,8 +1,8 @@
-//! `cors`: which other origins a browser lets use the answers (Cross-Origin Resource Sharing, Fetch standard §3.3).
+//! `cors`: defines which other origins may read responses in a browser (Cross-Origin Resource Sharing, Fetch standard
+//! §3.3).
 //!
-//! [`CorsLayer`] of tower-http with what a gateway adds to it: an `OPTIONS` request that is no preflight goes on to
-//! the service, what the service itself says of CORS is taken away, and errors carry the headers too, so that a page
-//! can read why it was refused.
+//! It extends [`CorsLayer`] of tower-http for a gateway: `OPTIONS` requests that are not preflights reach the service,
+//! CORS headers of the service are removed, and errors have CORS headers too, so that a page can read them.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Pipeline};
@@ -40,28 +40,29 @@ use tower_http::cors;
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Says which other origins a browser lets use the answers, and answers the preflights of these.
+/// Lets browsers use the API from web pages of other origins.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CorsConfig {
-    /// Origins that may: `https://app.example.com`, `*.example.com` for every host below one (over http and https, or
-    /// `https://*.example.com`), `/regex/` over the whole origin, or `*` for all.
+    /// Allowed origins: `https://app.example.com`, `*.example.com` for all hosts below it (over http and https, or
+    /// `https://*.example.com`), `/regex/` for the whole origin, or `*` for all.
     #[schemars(length(min = 1))]
     pub allow_origins: Vec<String>,
-    /// Methods they may use, or `*`. Default GET, HEAD, POST.
+    /// Allowed methods in upper or lower case, or `*`. Default GET, HEAD, POST.
     #[serde(default = "safelisted")]
     pub allow_methods: Vec<String>,
-    /// Request headers they may send beyond those that are always allowed, or `*`.
+    /// Allowed request headers in addition to the CORS-safelisted ones. `*` allows all except `Authorization`, which
+    /// must be listed by name.
     #[serde(default)]
     pub allow_headers: Vec<String>,
-    /// Response headers they may read beyond those that are always readable, or `*`.
+    /// Response headers that pages can read in addition to the CORS-safelisted ones, or `*`.
     #[serde(default)]
     pub expose_headers: Vec<String>,
-    /// Lets requests carry cookies and credentials. Then none of the lists may be `*`. Default false.
+    /// Allows cookies and credentials. None of the lists can then be `*`. Default false.
     #[serde(default)]
     pub allow_credentials: bool,
-    /// How long a browser may remember the answer to a preflight, in whole seconds. Without it, browsers take 5s.
+    /// Time for which browsers cache a preflight response, in whole seconds. By default, browsers use 5s.
     #[serde(default)]
     pub max_age: Option<Duration>,
 }
@@ -72,7 +73,7 @@ fn safelisted() -> Vec<String> {
 }
 
 impl CorsConfig {
-    /// Lets these origins use safelisted methods and headers.
+    /// Allows these origins with the safelisted methods and headers.
     pub fn new<T: Into<String>>(origins: impl IntoIterator<Item = T>) -> Self {
         Self {
             allow_origins: origins.into_iter().map(Into::into).collect(),
@@ -83,17 +84,22 @@ impl CorsConfig {
             max_age: None,
         }
     }
+
+    /// Whether this entry of `allow_origins` allows the pages of all websites, such as `*` or `/https?://.*/`.
+    pub fn is_open(entry: &str) -> bool {
+        Pattern::parse(entry).is_ok_and(|pattern| pattern.is_open())
+    }
 }
 
-/// The policy as a layer, and as the plugin `cors`.
+/// The policy as a layer and as the plugin `cors`.
 #[derive(Clone, Debug)]
 pub struct CorsLayer(cors::CorsLayer);
 
 impl CorsLayer {
-    /// A layer with this policy.
+    /// Creates a layer with this policy.
     ///
     /// # Errors
-    /// An entry that is no origin, method or header name, or a `*` beside credentials.
+    /// An invalid origin, method or header name, or `*` together with credentials.
     pub fn new(config: CorsConfig) -> Result<Self, FieldError> {
         let lists = [
             ("allow_origins", &config.allow_origins),
@@ -104,7 +110,7 @@ impl CorsLayer {
         for (field, list) in lists {
             let star = list.iter().position(|entry| entry == "*");
             if let (true, Some(at)) = (config.allow_credentials, star) {
-                let text = "`*` does not go with `allow_credentials`: name what is allowed (Fetch standard §3.3.5)";
+                let text = "`*` is not possible with `allow_credentials`: list the allowed values (Fetch standard §3.3.5)";
                 return Err(FieldError::new(format!("/{field}/{at}"), text));
             }
         }
@@ -121,7 +127,7 @@ impl CorsLayer {
         }
         let mut layer = cors::CorsLayer::new()
             .allow_credentials(config.allow_credentials)
-            // Answers differ by this alone; what a preflight asks for is in no cache.
+            // Responses differ only by this header. Responses to preflights are not cached by proxies.
             .vary([header::ORIGIN]);
         layer = match patterns.iter().any(|p| matches!(p, Pattern::Any)) {
             true => layer.allow_origin(cors::Any).vary([]),
@@ -130,15 +136,17 @@ impl CorsLayer {
                 patterns.iter().any(|pattern| pattern.is(origin))
             })),
         };
-        layer = match all::<Method>("allow_methods", &config.allow_methods)? {
+        layer = match listed::<Method>("allow_methods", &config.allow_methods)? {
             None => layer.allow_methods(cors::Any),
-            Some(methods) => layer.allow_methods(methods),
+            Some(methods) => {
+                layer.allow_methods(methods.into_iter().flat_map(spellings).collect::<Vec<_>>())
+            }
         };
-        layer = match all::<HeaderName>("allow_headers", &config.allow_headers)? {
+        layer = match listed::<HeaderName>("allow_headers", &config.allow_headers)? {
             None => layer.allow_headers(cors::Any),
             Some(names) => layer.allow_headers(names),
         };
-        layer = match all::<HeaderName>("expose_headers", &config.expose_headers)? {
+        layer = match listed::<HeaderName>("expose_headers", &config.expose_headers)? {
             None => layer.expose_headers(cors::Any),
             Some(names) => layer.expose_headers(names),
         };
@@ -149,9 +157,10 @@ impl CorsLayer {
     }
 }
 
-/// The entries of a list; `None` for a `*`.
-fn all<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, FieldError> {
-    if list.iter().any(|entry| entry == "*") {
+/// The entries of a list, or `None` for a single `*`. With other entries, `*` is an ordinary one, because it does not
+/// include `Authorization`.
+fn listed<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, FieldError> {
+    if !list.is_empty() && list.iter().all(|entry| entry == "*") {
         return Ok(None);
     }
     let noun = if field == "allow_methods" {
@@ -160,16 +169,40 @@ fn all<T: FromStr>(field: &str, list: &[String]) -> Result<Option<Vec<T>>, Field
         "header name"
     };
     let parsed = list.iter().enumerate().map(|(at, entry)| {
-        let wrong =
-            |_| FieldError::new(format!("/{field}/{at}"), format!("`{entry}` is no {noun}"));
+        let wrong = |_| {
+            FieldError::new(
+                format!("/{field}/{at}"),
+                format!("invalid {noun} `{entry}`"),
+            )
+        };
         entry.parse().map_err(wrong)
     });
     parsed.collect::<Result<_, _>>().map(Some)
 }
 
+/// The spellings of a method in browsers. They always send six of the methods in upper case, and other methods as the
+/// page has written them (Fetch standard, "normalize a method").
+fn spellings(method: Method) -> impl Iterator<Item = Method> {
+    const NORMALIZED: [Method; 6] = [
+        Method::DELETE,
+        Method::GET,
+        Method::HEAD,
+        Method::OPTIONS,
+        Method::POST,
+        Method::PUT,
+    ];
+    let upper = method.as_str().to_ascii_uppercase();
+    let upper = upper.parse().unwrap_or_else(|_| method.clone());
+    let other = (upper != method && !NORMALIZED.contains(&upper)).then_some(method);
+    [upper].into_iter().chain(other)
+}
+
 #[plugin]
 impl Plugin for CorsLayer {
     const NAME: &'static str = "cors";
+    // Browsers send preflights without credentials, so other plugins must not reject them. Two policies would
+    // contradict each other.
+    const DECIDES_ALONE: bool = true;
     type Config = CorsConfig;
 
     fn new(config: CorsConfig, _: &Setup) -> Result<Self, BoxError> {
@@ -192,7 +225,7 @@ impl Layer<Pipeline> for CorsLayer {
 #[derive(Clone, Debug)]
 pub struct Cors(cors::Cors<Carrying>);
 
-/// Marks an `OPTIONS` request that is no preflight, while tower-http takes it for a `GET`.
+/// Marks an `OPTIONS` request that is not a preflight. tower-http sees it as a `GET`.
 #[derive(Clone, Copy)]
 struct PlainOptions;
 
@@ -215,6 +248,10 @@ impl Service<Request> for Cors {
         let answer = self.0.call(req);
         Box::pin(async move {
             let Ok(mut response) = answer.await;
+            // tower-http sends the rest of the policy to every origin.
+            if !(response.headers()).contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
+                withdraw(&mut response);
+            }
             let carried = response.extensions_mut().remove::<Carried>();
             let Some(error) = carried.and_then(|carried| carried.0.lock().take()) else {
                 return Ok(response);
@@ -228,15 +265,15 @@ impl Service<Request> for Cors {
     }
 }
 
-/// A pipeline whose errors pass tower-http as answers, to get their headers.
+/// A pipeline whose errors pass tower-http as responses, so that they get CORS headers.
 #[derive(Clone, Debug)]
 struct Carrying(Pipeline);
 
 #[derive(Clone)]
 struct Carried(Arc<Mutex<Option<BoxError>>>);
 
-/// What an upstream may say of CORS; here this policy alone speaks.
-const SPOKEN: [HeaderName; 6] = [
+/// The headers of a policy.
+const POLICY: [HeaderName; 6] = [
     header::ACCESS_CONTROL_ALLOW_ORIGIN,
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
     header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -245,13 +282,20 @@ const SPOKEN: [HeaderName; 6] = [
     header::ACCESS_CONTROL_MAX_AGE,
 ];
 
+/// Removes the policy from a response: that of an upstream, or one that does not allow the origin.
+fn withdraw(response: &mut Response) {
+    for name in POLICY {
+        response.headers_mut().remove(name);
+    }
+}
+
 impl Service<Request> for Carrying {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<Result<Response, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(())) // a pipeline always is
+        Poll::Ready(Ok(())) // a pipeline is always ready
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
@@ -262,9 +306,7 @@ impl Service<Request> for Carrying {
         Box::pin(async move {
             Ok(match answer.await {
                 Ok(mut response) => {
-                    for name in SPOKEN {
-                        response.headers_mut().remove(name);
-                    }
+                    withdraw(&mut response);
                     response
                 }
                 Err(error) => {

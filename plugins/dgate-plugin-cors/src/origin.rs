@@ -1,33 +1,33 @@
-//! The entries of `allow_origins`, and which origins they mean.
+//! The entries of `allow_origins`, and the origins that they match.
 
 use regex::Regex;
 
-/// One entry: `*`, an origin as a browser sends it, `*.x` for every host below x, or `/regex/`.
+/// An entry: `*`, an origin as browsers send it, `*.x` for every host below x, or `/regex/`.
 #[derive(Clone, Debug)]
 pub(crate) enum Pattern {
     Any,
     Exact(String),
-    /// Scheme, if the entry names one, and what follows the `*`: `.example.com:8443`.
+    /// The scheme, if the entry has one, and the part after the `*`: `.example.com:8443`.
     Below(Option<String>, String),
     Regex(Regex),
 }
 
 impl Pattern {
-    /// Reads an entry; an error says what would be right.
+    /// Parses an entry. The error contains a suggestion.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text == "*" {
             return Ok(Self::Any);
         }
         let regex = text.strip_prefix('/').and_then(|t| t.strip_suffix('/'));
         if let Some(regex) = regex.filter(|regex| !regex.is_empty()) {
-            // The whole origin: a part would let `https://app.test.evil.test` in.
+            // Matches the whole origin. Otherwise, `https://app.test.evil.test` would match too.
             return Regex::new(&format!("^(?:{regex})$"))
                 .map(Self::Regex)
-                .map_err(|error| format!("`{text}` is no regular expression: {error}"));
+                .map_err(|error| format!("invalid regular expression `{text}`: {error}"));
         }
         let wrong = || {
             format!(
-                "`{text}` is no origin: write `https://host`, `https://host:port`, `*.host`, `/regex/` or `*`, \
+                "invalid origin `{text}`: write `https://host`, `https://host:port`, `*.host`, `/regex/` or `*`, \
                  without a path"
             )
         };
@@ -40,7 +40,7 @@ impl Pattern {
         if scheme.is_some_and(|s| s.is_empty() || !scheme_is_one(s)) {
             return Err(wrong());
         }
-        // A browser leaves the default port out.
+        // Browsers omit the default port.
         let authority = match scheme {
             Some("https") => authority.strip_suffix(":443").unwrap_or(authority),
             Some("http") => authority.strip_suffix(":80").unwrap_or(authority),
@@ -57,7 +57,7 @@ impl Pattern {
         }
     }
 
-    /// Whether this origin is meant, as it stands in the header.
+    /// Whether an `Origin` header matches.
     pub(crate) fn is(&self, origin: &str) -> bool {
         match self {
             Self::Any => true,
@@ -76,13 +76,24 @@ impl Pattern {
             Self::Regex(regex) => regex.is_match(origin),
         }
     }
+
+    /// Whether it matches websites that have nothing in common but the scheme.
+    pub(crate) fn is_open(&self) -> bool {
+        let sites = ["a.example", "x1.y2.test:8443", "203.0.113.9"];
+        let all = |scheme| {
+            sites
+                .iter()
+                .all(|site| self.is(&format!("{scheme}://{site}")))
+        };
+        all("https") || all("http")
+    }
 }
 
 fn in_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')
 }
 
-/// A host, or an IPv6 address in brackets, perhaps with a port.
+/// A host or an IPv6 address in brackets, with an optional port.
 fn is_authority(text: &str) -> bool {
     let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     let (host, port) = match bracketed {
@@ -104,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_mean_what_they_say() {
+    fn matches_origins_by_entry() {
         for (entry, origin, meant) in [
             ("*", "https://any.test", true),
             ("https://app.test", "https://app.test", true),
@@ -141,7 +152,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_origin_is_refused() {
+    fn open_patterns_match_unrelated_websites() {
+        for (entry, open) in [
+            ("*", true),
+            ("/.*/", true),
+            ("/https?:\\/\\/.+/", true),
+            ("/http://[^/]+/", true),
+            ("https://app.test", false),
+            ("*.example", false),
+            ("/https://.*\\.example/", false),
+        ] {
+            assert_eq!(Pattern::parse(entry).unwrap().is_open(), open, "{entry}");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_origins() {
         for entry in [
             "",
             "app.test",

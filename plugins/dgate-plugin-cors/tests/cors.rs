@@ -1,4 +1,4 @@
-//! `cors` in a pipeline: what a browser gets to see, and what reaches the service.
+//! Tests of `cors` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -30,7 +30,7 @@ fn app() -> Value {
     })
 }
 
-/// A service that says which method it got, and something on CORS; it fails at `/fails`.
+/// The service returns the received method and its own CORS headers. It fails at `/fails`.
 async fn send(
     config: Value,
     method: Method,
@@ -65,7 +65,7 @@ fn header<'r>(response: &'r Response, name: &str) -> Option<&'r str> {
 }
 
 #[tokio::test]
-async fn an_allowed_origin_may_read_the_answer() {
+async fn allowed_origins_may_read_responses() {
     for origin in ["https://app.test", "http://a.dev.test"] {
         let answer = send(app(), Method::GET, "/", &[("origin", origin)])
             .await
@@ -82,7 +82,7 @@ async fn an_allowed_origin_may_read_the_answer() {
 }
 
 #[tokio::test]
-async fn another_origin_gets_no_permission_not_even_from_the_service() {
+async fn removes_cors_headers_of_the_service_for_other_origins() {
     let origin = [("origin", "https://app.test.evil.test")];
     let answer = send(app(), Method::GET, "/", &origin).await.unwrap();
     assert_eq!(header(&answer, "access-control-allow-origin"), None);
@@ -90,7 +90,24 @@ async fn another_origin_gets_no_permission_not_even_from_the_service() {
 }
 
 #[tokio::test]
-async fn a_preflight_is_answered_without_the_service() {
+async fn other_origins_get_no_part_of_the_policy() {
+    let mut config = app();
+    config["allow_credentials"] = true.into();
+    let origin = ("origin", "https://other.test");
+    let preflight = ("access-control-request-method", "PUT");
+    for (method, headers) in [
+        (Method::GET, &[origin][..]),
+        (Method::OPTIONS, &[origin, preflight]),
+    ] {
+        let answer = send(config.clone(), method, "/", headers).await.unwrap();
+        let mut names = answer.headers().keys().map(|name| name.as_str());
+        assert_eq!(names.find(|n| n.starts_with("access-control-")), None);
+        assert!(answer.headers().contains_key("vary"));
+    }
+}
+
+#[tokio::test]
+async fn answers_preflights_without_the_service() {
     let preflight = [
         ("origin", "https://app.test"),
         ("access-control-request-method", "PUT"),
@@ -115,7 +132,7 @@ async fn a_preflight_is_answered_without_the_service() {
 }
 
 #[tokio::test]
-async fn an_options_request_that_is_no_preflight_reaches_the_service_as_one() {
+async fn forwards_other_options_requests() {
     let answer = send(app(), Method::OPTIONS, "/", &[]).await.unwrap();
     assert_eq!(header(&answer, "x-method"), Some("OPTIONS"));
     let origin = [("origin", "https://app.test")];
@@ -128,7 +145,7 @@ async fn an_options_request_that_is_no_preflight_reaches_the_service_as_one() {
 }
 
 #[tokio::test]
-async fn an_error_stays_one_and_can_be_read() {
+async fn errors_have_cors_headers() {
     let origin = [("origin", "https://app.test")];
     let error = send(app(), Method::GET, "/fails", &origin)
         .await
@@ -142,7 +159,7 @@ async fn an_error_stays_one_and_can_be_read() {
 }
 
 #[tokio::test]
-async fn credentials_go_with_named_origins_alone() {
+async fn credentials_require_listed_origins() {
     let mut config = app();
     config["allow_credentials"] = true.into();
     let origin = [("origin", "https://app.test")];
@@ -176,7 +193,7 @@ async fn credentials_go_with_named_origins_alone() {
 }
 
 #[tokio::test]
-async fn everything_may_be_allowed() {
+async fn wildcards_allow_everything() {
     let config = json!({"allow_origins": ["*"], "allow_methods": ["*"], "allow_headers": ["*"]});
     let answer = send(config, Method::GET, "/", &[("origin", "https://any.test")])
         .await
@@ -185,8 +202,30 @@ async fn everything_may_be_allowed() {
     assert_eq!(header(&answer, "vary"), Some("accept-language"));
 }
 
+#[tokio::test]
+async fn preflight_responses_list_values_in_the_spelling_of_browsers() {
+    let config = json!({
+        "allow_origins": ["https://app.test"],
+        "allow_methods": ["get", "put", "patch"],
+        "allow_headers": ["*", "Authorization"],
+    });
+    let preflight = [
+        ("origin", "https://app.test"),
+        ("access-control-request-method", "PUT"),
+    ];
+    let answer = send(config, Method::OPTIONS, "/", &preflight)
+        .await
+        .unwrap();
+    for (name, expected) in [
+        ("access-control-allow-methods", "GET,PUT,PATCH,patch"),
+        ("access-control-allow-headers", "*,authorization"),
+    ] {
+        assert_eq!(header(&answer, name), Some(expected));
+    }
+}
+
 #[test]
-fn says_which_entry_is_wrong() {
+fn reports_the_invalid_entry() {
     for (field, entry) in [
         ("allow_origins", "app.test"),
         ("allow_methods", "GET PUT"),

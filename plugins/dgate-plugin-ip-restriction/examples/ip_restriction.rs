@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves.
+//! The plugin without a gateway: a layer in a stack that axum serves.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-ip-restriction --example ip_restriction
@@ -29,7 +29,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// What a gateway does for itself: takes the client address from axum.
+/// Sets the client address from axum, which a gateway does itself.
 fn with_client(mut req: Request) -> Request {
     let peer = req
         .extensions()

@@ -1,4 +1,4 @@
-//! `ip-restriction`: only clients of some networks, or all but those of some.
+//! `ip-restriction`: allows or denies clients by their network.
 //!
 //! ```
 //! use dgate_core::{Body, Error, Exchange, ModuleLayer, Pipeline, exchange::Client};
@@ -31,16 +31,16 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::net::IpAddr;
 
-/// Lets clients of some networks through, or all but those of some, and refuses the others with 403 `forbidden`.
+/// Allows or denies requests by the address of the client.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct IpRestrictionConfig {
-    /// Networks and single addresses that are let through. Empty means all that are not in `deny`.
+    /// Allowed networks and addresses. Empty: all that are not in `deny`.
     pub allow: Vec<Network>,
-    /// Networks and single addresses that are refused, also when they are in `allow`.
+    /// Denied networks and addresses, even if they are in `allow`.
     pub deny: Vec<Network>,
-    /// The status of a refusal. Default 403.
+    /// Response status for denied requests. Default 403.
     #[schemars(range(min = 400, max = 599))]
     pub status: u16,
 }
@@ -56,13 +56,13 @@ impl Default for IpRestrictionConfig {
 }
 
 impl IpRestrictionConfig {
-    /// Lets these through as well.
+    /// Also allows these networks.
     pub fn allow(mut self, networks: impl IntoIterator<Item = Network>) -> Self {
         self.allow.extend(networks);
         self
     }
 
-    /// Refuses these as well.
+    /// Also denies these networks.
     pub fn deny(mut self, networks: impl IntoIterator<Item = Network>) -> Self {
         self.deny.extend(networks);
         self
@@ -78,10 +78,10 @@ pub struct IpRestriction {
 }
 
 impl IpRestriction {
-    /// A plugin with this restriction.
+    /// Creates the plugin.
     ///
     /// # Errors
-    /// Nothing in `allow` and `deny`, or a status that is none of a refusal.
+    /// Both `allow` and `deny` are empty, or the status is not an error status.
     pub fn new(config: IpRestrictionConfig) -> Result<Self, FieldError> {
         if config.allow.is_empty() && config.deny.is_empty() {
             let text = "nothing is restricted: list networks in `allow` or `deny`";
@@ -98,7 +98,7 @@ impl IpRestriction {
         })
     }
 
-    /// Without an address no one is let through: embedded without `ConnectInfo` there is none.
+    /// Requests without an address are rejected. This happens if the gateway is embedded without `ConnectInfo`.
     fn lets(&self, ip: Option<IpAddr>) -> bool {
         ip.is_some_and(|ip| {
             !self.deny.contain(ip) && (self.allow.is_empty() || self.allow.contain(ip))

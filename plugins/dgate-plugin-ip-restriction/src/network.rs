@@ -1,4 +1,4 @@
-//! Networks as configuration writes them, and sets of them that are fast to look into.
+//! Networks in the configuration, and sets of networks with a fast lookup.
 
 use ipnet::{IpNet, Ipv4Net};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// A network, `10.0.0.0/8` or `2001:db8::/32`, or a single address.
+/// A network such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network(pub IpNet);
 
-/// Why a text is no [`Network`].
+/// An invalid [`Network`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no network: write an address and a prefix length, for example `10.0.0.0/8`")]
+#[error("invalid network `{0}`: write an address and a prefix length, for example `10.0.0.0/8`")]
 pub struct NetworkError(String);
 
 impl FromStr for Network {
@@ -29,7 +29,7 @@ impl FromStr for Network {
     }
 }
 
-/// An IPv4 network is one however it is written (`::ffff:10.0.0.0/104`), as an address is.
+/// Converts IPv4-mapped IPv6 networks (`::ffff:10.0.0.0/104`) to IPv4, as for addresses.
 fn canonical(network: IpNet) -> IpNet {
     let mapped = match network {
         IpNet::V6(v6) if v6.prefix_len() >= 96 => v6.addr().to_ipv4_mapped().zip(Some(v6)),
@@ -65,8 +65,8 @@ impl JsonSchema for Network {
     }
 }
 
-/// Addresses as sorted ranges that do not touch, IPv4 and IPv6 apart: a lookup is one binary search, however many
-/// networks were listed.
+/// A set of addresses as sorted, disjoint ranges, with IPv4 and IPv6 separated. A lookup is one binary search,
+/// regardless of the number of networks.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
     v4: Vec<(u128, u128)>,
@@ -104,7 +104,7 @@ impl Addresses {
         all
     }
 
-    /// Whether an address is in one of the networks. An IPv4 address is one however it is written (`::ffff:10.0.0.1`).
+    /// Whether a network contains the address. IPv4-mapped IPv6 addresses (`::ffff:10.0.0.1`) count as IPv4.
     pub(crate) fn contain(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let ranges = match ip {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_contain_what_their_networks_do() {
+    fn sets_contain_the_addresses_of_their_networks() {
         let set = set(&[
             "10.0.0.0/8",
             "10.1.0.0/16",
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv4_is_ipv4_however_it_is_written() {
+    fn treats_ipv4_mapped_addresses_as_ipv4() {
         for (network, inside, outside) in [
             ("::ffff:10.0.0.0/104", "10.9.9.9", "11.0.0.0"),
             ("::ffff:192.0.2.7", "192.0.2.7", "192.0.2.8"),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_of_one_family_is_nothing_of_the_other() {
+    fn separates_address_families() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         assert!(set(&["0.0.0.0/0"]).contain(ip("255.255.255.255")));
         assert!(!set(&["0.0.0.0/0"]).contain(ip("2001:db8::1")));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_network_is_refused() {
+    fn rejects_invalid_networks() {
         for text in ["", "10.0.0.0/99", "10.0.0/8", "host", "10.0.0.1-10.0.0.9"] {
             assert!(text.parse::<Network>().is_err(), "{text}");
         }

@@ -1,4 +1,4 @@
-//! `ip-restriction` in a pipeline: who is let through.
+//! Tests of `ip-restriction` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -33,7 +33,7 @@ async fn status(config: Value, ip: Option<&str>) -> u16 {
 }
 
 #[tokio::test]
-async fn lets_only_the_allowed_through() {
+async fn passes_only_allowed_addresses() {
     let config = json!({"allow": ["10.0.0.0/8", "192.0.2.7", "2001:db8::/32"]});
     for (ip, expected) in [
         ("10.9.8.7", 200),
@@ -57,7 +57,7 @@ async fn deny_wins() {
 }
 
 #[tokio::test]
-async fn an_unknown_address_is_refused() {
+async fn rejects_unknown_addresses() {
     assert_eq!(
         status(json!({"allow": ["0.0.0.0/0", "::/0"]}), None).await,
         403
@@ -66,7 +66,7 @@ async fn an_unknown_address_is_refused() {
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn reports_configuration_errors() {
     let error = plug(json!({})).err().unwrap();
     assert!(error.downcast_ref::<FieldError>().is_some() && error.to_string().contains("allow"));
     let error = plug(json!({"deny": ["10.0.0.1"], "status": 302}))

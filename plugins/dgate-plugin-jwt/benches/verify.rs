@@ -1,10 +1,10 @@
-//! What a token costs: new, so that its signature is verified, or known from an earlier request. The whole stack of the
-//! plugin over a service that does nothing.
+//! Measures the cost of a token: a new one, whose signature is verified, and a cached one. The stack consists of the
+//! plugin and a service that does nothing.
 //!
 //! `cargo bench -p dgate-plugin-jwt --bench verify`
 
 #![allow(clippy::unwrap_used, reason = "in a benchmark the panic is the report")]
-#![allow(dead_code, reason = "the support is that of the tests")]
+#![allow(dead_code, reason = "the support module is shared with the tests")]
 
 #[path = "../tests/support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves, with a consumer that signs its own tokens.
+//! The plugin without a gateway: a layer in a stack that axum serves, with a consumer that signs its own tokens.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-jwt --example jwt
@@ -11,7 +11,7 @@ use dgate_core::layer::trace;
 use dgate_core::{BoxError, Exchange, ModuleLayer, Pipeline, Plugin, Setup};
 use dgate_plugin_jwt::{Jwt, JwtConfig};
 
-/// `{"iss": "ann-key", "exp": 4102444800}`, signed with the secret below: good until 2100.
+/// `{"iss": "ann-key", "exp": 4102444800}`, signed with the secret below. It is valid until 2100.
 const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhbm4ta2V5IiwiZXhwIjo0MTAyNDQ0ODAwfQ.dn5iIQy82Dej2gRcdldDA3aST4UXK_qoTfNNKM8YgKc";
 
 #[tokio::main]
@@ -26,7 +26,7 @@ async fn main() -> Result<(), BoxError> {
         .service(Pipeline::handler(async |ctx: Exchange| {
             format!("hello, {}\n", ctx.identity().map_or("you", |who| &who.name))
         }));
-    // Outermost the trace layer: it turns errors into answers, as axum requires.
+    // The trace layer must be outermost: it turns errors into responses, as axum requires.
     let app = axum::Router::new().fallback_service(tower::Layer::layer(&trace(), stack));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
     println!("try: curl -i http://127.0.0.1:8080/ -H 'Authorization: Bearer {TOKEN}'");

@@ -1,8 +1,7 @@
-//! `jwt`: requests prove who they are from by a JSON Web Token (RFC 7519) in `Authorization: Bearer` (RFC 6750).
+//! The plugin `jwt` authenticates requests by a JSON Web Token (RFC 7519) in `Authorization: Bearer` (RFC 6750).
 //!
-//! Two ways: tokens that consumers sign, each with a key of its own, or tokens of an issuer that publishes its keys.
-//! The files, in the order of a request: `token` takes the text apart, `claims` looks at what it says, `key` verifies
-//! the signature, with a key of a consumer or one of a `set` that `remote` fetches.
+//! Consumers sign tokens with their own keys, or an issuer signs them and publishes its key set. [`dgate_core::jwt`]
+//! verifies the tokens, and this crate determines the consumer.
 //!
 //! ```
 //! use dgate_core::consumer::{Consumer, Consumers, Credential};
@@ -27,61 +26,50 @@
 //! # Ok(()) }
 //! ```
 
-mod algorithm;
-mod claims;
-mod key;
-mod remote;
-mod set;
-mod token;
-mod verified;
+pub use dgate_core::jwt::{Algorithm, check};
 
-pub use algorithm::Algorithm;
-
-use claims::Rules;
 use dgate_core::authenticate::{self, Access, Proof, refusal};
-use dgate_core::consumer::{Consumers, Credential, JwtCredential};
+use dgate_core::consumer::{Consumers, Credential};
 use dgate_core::exchange::Identity;
+use dgate_core::jwt::{
+    Claims, Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of,
+};
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Plugin, Request, Setup, plugin,
 };
 use http::{HeaderValue, header};
-use remote::Remote;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
-use token::{Rejected, Token};
-use verified::Memory;
 
-/// Lets requests in that bear a JSON Web Token: one that a consumer signed, or one of an issuer whose keys are behind
-/// `jwks_uri`; all others get 401 `unauthorized`.
+/// Authenticates requests by a JSON Web Token, from an identity provider or a consumer.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct JwtConfig {
-    /// URL of the issuer's key set (RFC 7517). With it any token of `issuer` that holds is let in, and no consumer is
-    /// needed; without it, tokens of consumers are.
+    /// URL of the issuer's key set (RFC 7517). All valid tokens of `issuer` are then accepted. Without it, tokens are
+    /// verified with the `jwt` credentials of consumers.
     #[schemars(length(min = 1))]
     pub jwks_uri: Option<String>,
-    /// What the claim `iss` must say; required with `jwks_uri`, and only there.
+    /// Required claim `iss`. Set it together with `jwks_uri`.
     #[schemars(length(min = 1))]
     pub issuer: Option<String>,
-    /// The claim `aud` must name one of these. Empty: it is not looked at, and a token meant for somebody else will do.
+    /// Accepted values of the claim `aud`. Empty: all, so tokens for other applications are accepted too.
     pub audiences: Vec<String>,
-    /// Which algorithms are accepted. Empty: all that keys are for; with `jwks_uri` all but `HS…`.
+    /// Accepted algorithms. Empty: the algorithms of the keys. With `jwks_uri`, `HS…` is never accepted.
     pub algorithms: Vec<Algorithm>,
-    /// The claim that names the `key` of a consumer's credential. Default `iss`.
+    /// Claim with the `key` of a consumer's credential. Default `iss`.
     #[schemars(length(min = 1))]
     pub key_claim: String,
-    /// How far the clocks of who signs and who checks may be apart, for `exp` and `nbf`. Default 60s.
+    /// Allowed difference between clocks, for `exp` and `nbf`. Default 60s.
     pub leeway: Duration,
-    /// How old the key set may be before it is fetched again. At least 1s. Default 10m.
+    /// Age at which the key set is fetched again. At least 1s. Default 10m.
     pub refresh: Duration,
-    /// Takes the token out of the request. Default true.
+    /// Removes the token from the request. Default true.
     pub hide_credentials: bool,
-    /// Name of the consumer as whom requests without a token pass; without one they are refused. Wrong tokens are
-    /// refused all the same.
+    /// Consumer for requests without a token. Without it, they are rejected. Invalid tokens are always rejected.
     #[schemars(length(min = 1))]
     pub anonymous: Option<String>,
 }
@@ -103,43 +91,36 @@ impl Default for JwtConfig {
 }
 
 const KEY_CLAIM: &str = "iss";
+/// Minimum time between two fetches of a key set.
+const APART: std::time::Duration = std::time::Duration::from_secs(2);
 const SCHEME: &str = "bearer";
-/// How a request without a token is told what it needs. RFC 6750 §3 wants a parameter after the scheme.
+/// The challenge for requests without a token. RFC 6750 §3 requires a parameter after the scheme.
 const CHALLENGE: HeaderValue = HeaderValue::from_static("Bearer realm=\"dgate\"");
-/// What tells clients when to ask again while the keys of an issuer cannot be had: a fetch is possible then.
+/// Tells clients when to retry while the key set is unavailable. The next fetch is possible then.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("2");
 
-/// The plugin.
+/// The plugin `jwt`.
 pub struct Jwt {
     access: Access,
     anonymous: Option<String>,
-    rules: Rules,
     keys: Keys,
-    memory: Memory,
     hide: bool,
 }
 
-/// Where the keys of tokens are.
+/// The source of the keys.
 enum Keys {
-    Consumers {
-        claim: String,
-        algorithms: Vec<Algorithm>,
-    },
-    Issuer(Remote),
+    Consumers(Box<OfConsumers>),
+    Issuer(Box<Issuer>),
 }
 
-/// Why a request is not let in.
-#[derive(Debug)]
-enum Refused {
-    Rejected(Rejected),
-    /// The keys of the issuer were never fetched: it cannot be told.
-    Unavailable,
-}
-
-impl From<Rejected> for Refused {
-    fn from(rejected: Rejected) -> Self {
-        Self::Rejected(rejected)
-    }
+/// The keys of the consumers.
+struct OfConsumers {
+    /// The claim with the `key` of the credential.
+    claim: String,
+    /// The accepted algorithms, or all if empty.
+    algorithms: Vec<Algorithm>,
+    rules: Rules,
+    signatures: Signatures,
 }
 
 #[plugin]
@@ -149,17 +130,10 @@ impl Plugin for Jwt {
     type Config = JwtConfig;
 
     fn new(config: JwtConfig, _: &Setup) -> Result<Self, BoxError> {
-        let (issuer, audiences) = (config.issuer.clone(), config.audiences.clone());
         Ok(Self {
             keys: Keys::new(&config)?,
             access: Access::new(CHALLENGE).anonymous(config.anonymous.clone()),
             anonymous: config.anonymous,
-            rules: Rules {
-                issuer,
-                audiences,
-                leeway: config.leeway,
-            },
-            memory: Memory::default(),
             hide: config.hide_credentials,
         })
     }
@@ -168,12 +142,12 @@ impl Plugin for Jwt {
         self.anonymous.as_deref()
     }
 
-    /// Everything but tokens for which the key set has to be fetched.
+    /// Decides all requests except those for which the key set has to be fetched.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let shown = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
-        let proof = match bearer(&shown).map_err(Refused::from).map_err(Error::from)? {
+        let proof = match bearer(&shown).map_err(refused)? {
             None => Proof::Missing,
-            Some(text) => match self.prove(ctx, text).map_err(Error::from)? {
+            Some(text) => match self.prove(ctx, text).map_err(refused)? {
                 Some(proof) => proof,
                 None => return Ok(Guard::Undecided),
             },
@@ -184,14 +158,14 @@ impl Plugin for Jwt {
 
     async fn request_modifier(&self, ctx: &Exchange, mut req: Request) -> Flow<Request> {
         let shown = authenticate::shown(ctx, req.headers(), &header::AUTHORIZATION);
-        let proof = self.prove_anew(&shown).await.map_err(Error::from)?;
+        let proof = self.prove_anew(&shown).await.map_err(refused)?;
         self.admit(ctx, &mut req, proof)?;
         Ok(req)
     }
 }
 
 impl Jwt {
-    /// The same with consumers that are looked for here and not in the exchange's route: for a stack of one's own.
+    /// Uses these consumers instead of those of the exchange's route. For stacks outside a gateway.
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
@@ -206,89 +180,79 @@ impl Jwt {
         Ok(())
     }
 
-    /// What a token proves by the keys that are known; `None` when others have to be fetched first.
+    /// Checks a token with the present keys. Returns `None` if the key set has to be fetched first.
     fn prove(&self, ctx: &Exchange, text: &[u8]) -> Result<Option<Proof>, Refused> {
-        let token = Token::parse(text)?;
-        // Before the signature, which costs the most, and before an unknown key is asked for.
-        self.rules.check(&token.claims)?;
         match &self.keys {
-            Keys::Issuer(remote) => {
-                let Some(key) = remote.known(token.kid.as_deref(), token.algorithm)? else {
-                    return Ok(None);
-                };
-                match self.memory.verify(&key, &token) {
-                    Ok(()) => Ok(Some(of_issuer(token)?)),
-                    // The issuer may have a new key under an old name.
-                    Err(_) if remote.may_fetch() => Ok(None),
-                    Err(rejected) => Err(rejected.into()),
-                }
+            Keys::Issuer(issuer) => {
+                let claims = issuer.verify_now(text)?;
+                Ok(claims.map(of_issuer).transpose()?)
             }
-            Keys::Consumers { claim, algorithms } => {
-                let named = token.claim(claim).ok_or(Rejected::Key)?;
-                let found = self
-                    .access
-                    .consumers(ctx)
-                    .and_then(|all| all.by_issuer(named))
-                    .ok_or(Rejected::Key)?;
-                let Credential::Jwt(credential) = found.credential else {
-                    return Err(Rejected::Key.into());
-                };
-                let own = key::algorithm_of(credential);
-                let accepted = algorithms.is_empty() || algorithms.contains(&token.algorithm);
-                if own != Some(token.algorithm) || !accepted {
-                    return Err(Rejected::Algorithm.into());
-                }
-                let key = self.memory.key(credential).ok_or(Rejected::Key)?;
-                self.memory.verify(&key, &token)?;
-                Ok(Some(Proof::from(found)))
+            Keys::Consumers(keys) => {
+                let all = self.access.consumers(ctx).ok_or(Rejected::Key);
+                Ok(Some(keys.prove(all, text)?))
             }
         }
     }
 
-    /// What the token of an issuer proves by a key set that is fetched now, if it may be.
+    /// Fetches the key set, unless the last fetch was too recent, and checks the token of an issuer with it.
     async fn prove_anew(&self, shown: &[HeaderValue]) -> Result<Proof, Refused> {
-        let token = Token::parse(bearer(shown)?.ok_or(Rejected::Malformed)?)?;
+        let text = bearer(shown)?.ok_or(Rejected::Malformed)?;
+        match &self.keys {
+            Keys::Issuer(issuer) => Ok(of_issuer(issuer.verify_anew(text).await?)?),
+            Keys::Consumers(_) => Err(Rejected::Key.into()),
+        }
+    }
+}
+
+impl OfConsumers {
+    fn prove(&self, all: Result<&Consumers, Rejected>, text: &[u8]) -> Result<Proof, Rejected> {
+        let token = Token::parse(text)?;
+        // Before the signature, because verifying it is expensive.
         self.rules.check(&token.claims)?;
-        let Keys::Issuer(remote) = &self.keys else {
-            return Err(Rejected::Key.into());
+        let named = token.claim(&self.claim).ok_or(Rejected::Key)?;
+        let found = all?.by_issuer(named).ok_or(Rejected::Key)?;
+        let Credential::Jwt(credential) = found.credential else {
+            return Err(Rejected::Key);
         };
-        let key = remote
-            .fetched(token.kid.as_deref(), token.algorithm)
-            .await?;
-        self.memory.verify(&key, &token)?;
-        Ok(of_issuer(token)?)
+        let accepted = self.algorithms.is_empty() || self.algorithms.contains(&token.algorithm);
+        if algorithm_of(credential) != Some(token.algorithm) || !accepted {
+            return Err(Rejected::Algorithm);
+        }
+        let key = self.signatures.key(credential).ok_or(Rejected::Key)?;
+        self.signatures.verify(&key, &token)?;
+        Ok(found.into())
     }
 }
 
 impl Keys {
     fn new(config: &JwtConfig) -> Result<Self, FieldError> {
         let wrong = |field: &str, detail: &str| Err(FieldError::new(field, detail));
+        let rules = Rules::new(config.leeway).audiences(config.audiences.iter().cloned());
         let Some(url) = &config.jwks_uri else {
             if config.issuer.is_some() {
-                return wrong("/issuer", "an issuer needs `jwks_uri`, where its keys are");
+                return wrong("/issuer", "`issuer` needs `jwks_uri`, the URL of its keys");
             }
-            return Ok(Self::Consumers {
+            return Ok(Self::Consumers(Box::new(OfConsumers {
                 claim: config.key_claim.clone(),
                 algorithms: config.algorithms.clone(),
-            });
+                rules,
+                signatures: Signatures::default(),
+            })));
         };
         if config.key_claim != KEY_CLAIM {
-            let detail = "with `jwks_uri` no consumer is looked for: leave out `key_claim`";
+            let detail = "`key_claim` has no effect with `jwks_uri`: leave it out";
             return wrong("/key_claim", detail);
         }
-        match &config.issuer {
-            None => {
-                let detail = "`jwks_uri` needs `issuer`: what the claim `iss` of its tokens says";
-                return wrong("/issuer", detail);
-            }
-            Some(issuer) if HeaderValue::from_str(issuer).is_err() => {
-                return wrong("/issuer", "expected visible characters of ASCII");
-            }
-            Some(_) => {}
+        let Some(issuer) = &config.issuer else {
+            let detail = "`jwks_uri` needs `issuer`, the claim `iss` of its tokens";
+            return wrong("/issuer", detail);
+        };
+        if HeaderValue::from_str(issuer).is_err() {
+            return wrong("/issuer", "expected visible ASCII characters");
         }
         if let Some(at) = config.algorithms.iter().position(|one| one.is_symmetric()) {
             let detail = format!(
-                "{} is for shared secrets, and a key set has public keys only",
+                "{} needs a shared secret, but a key set contains only public keys",
                 config.algorithms[at]
             );
             return wrong(&format!("/algorithms/{at}"), &detail);
@@ -296,26 +260,22 @@ impl Keys {
         if config.refresh.get() < std::time::Duration::from_secs(1) {
             return wrong("/refresh", "expected 1s or more");
         }
-        let algorithms = match config.algorithms.is_empty() {
-            true => Algorithm::ALL.into_iter().filter(|one| !one.is_symmetric()),
-            false => return Self::issuer(url, config.algorithms.clone(), config),
+        let all = Algorithm::ALL.into_iter().filter(|one| !one.is_symmetric());
+        let algorithms = match config.algorithms.as_slice() {
+            [] => all.collect(),
+            some => some.to_vec(),
         };
-        Self::issuer(url, algorithms.collect(), config)
-    }
-
-    fn issuer(
-        url: &str,
-        algorithms: Vec<Algorithm>,
-        config: &JwtConfig,
-    ) -> Result<Self, FieldError> {
-        Remote::new(url, algorithms, config.refresh.get())
-            .map(Self::Issuer)
+        let refresh = Refresh {
+            age: config.refresh.get(),
+            apart: APART,
+        };
+        Issuer::with_key_set(rules.issuer(issuer), url, algorithms, refresh)
+            .map(|issuer| Self::Issuer(Box::new(issuer)))
             .map_err(|detail| FieldError::new("/jwks_uri", detail))
     }
 }
 
-/// The token in all `Authorization` headers of a request; `None` when it shows none. Another scheme is for another
-/// plugin.
+/// Finds the token in the `Authorization` headers of a request. Headers with other schemes are for other plugins.
 fn bearer(shown: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
     let one = match shown {
         [] => return Ok(None),
@@ -333,68 +293,53 @@ fn bearer(shown: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
     }
 }
 
-/// Whoever an issuer speaks of: `sub`, or the issuer itself when a token has none. Groups are the claim `groups`
-/// (RFC 9068 §2.2.3.1), the metadata all claims.
-fn of_issuer(token: Token<'_>) -> Result<Proof, Rejected> {
-    let issuer = token.claim("iss").ok_or(Rejected::Issuer)?;
+/// The identity in the token of an issuer. The name is `sub`, or the issuer if there is none. The groups are the claim
+/// `groups` (RFC 9068 §2.2.3.1), and the metadata has all claims.
+fn of_issuer(claims: Claims) -> Result<Proof, Rejected> {
+    let issuer = claims.get("iss").and_then(Value::as_str);
+    let issuer = issuer.ok_or(Rejected::Issuer)?;
     let credential = HeaderValue::from_str(issuer).ok();
-    let name = match token.claims.get("sub") {
+    let name = match claims.get("sub") {
         None => issuer.to_owned(),
         Some(Value::String(name)) if is_name(name) => name.clone(),
         Some(_) => return Err(Rejected::Malformed),
     };
-    let groups = match token.claims.get("groups") {
+    let groups = match claims.get("groups") {
         Some(Value::Array(all)) => all.iter().filter_map(Value::as_str),
         _ => [].iter().filter_map(Value::as_str),
     };
     let mut identity = Identity::default();
     identity.name = name;
-    // A comma would make two of one in `X-Consumer-Groups`.
+    // `X-Consumer-Groups` separates groups with commas.
     identity.groups = groups
         .filter(|group| is_name(group) && !group.contains(','))
         .map(str::to_owned)
         .collect();
-    identity.metadata = Value::Object(token.claims);
+    identity.metadata = Value::Object(claims);
     Ok(Proof::Of {
         identity: Arc::new(identity),
         credential,
     })
 }
 
-/// What a header can carry as it is: blanks at its ends would be lost on the way, and make another name.
+/// Whether a text is valid in a header. Spaces at its ends would be lost, which would result in a different name.
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.trim() == text && !text.contains(|c: char| c.is_control())
 }
 
-impl From<Refused> for Error {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::Rejected(rejected) => {
-                let text = rejected.text();
-                let challenge = format!(
-                    "Bearer realm=\"dgate\", error=\"invalid_token\", error_description=\"{text}\""
-                );
-                let challenge = HeaderValue::try_from(challenge).unwrap_or(CHALLENGE);
-                refusal(&challenge).with_detail(text)
-            }
-            Refused::Unavailable => {
-                Self::new(ErrorKind::AuthUnavailable).with_header(header::RETRY_AFTER, RETRY_AFTER)
-            }
+/// The error response for a rejected token.
+fn refused(why: impl Into<Refused>) -> Error {
+    match why.into() {
+        Refused::Rejected(rejected) => {
+            let text = rejected.text();
+            let challenge = format!(
+                "Bearer realm=\"dgate\", error=\"invalid_token\", error_description=\"{text}\""
+            );
+            let challenge = HeaderValue::try_from(challenge).unwrap_or(CHALLENGE);
+            refusal(&challenge).with_detail(text)
+        }
+        Refused::Unavailable => {
+            Error::new(ErrorKind::AuthUnavailable).with_header(header::RETRY_AFTER, RETRY_AFTER)
         }
     }
-}
-
-/// Looks at a consumer's credential before it is taken: algorithm, length of the secret, form and kind of the key.
-///
-/// # Errors
-/// What is wrong, with a pointer into the credential; secrets are not told.
-///
-/// ```
-/// let credential = serde_json::json!({"key": "ann", "algorithm": "HS512", "secret": "short"});
-/// let error = dgate_plugin_jwt::check(&serde_json::from_value(credential)?).unwrap_err();
-/// assert_eq!(error.pointer(), "/secret");
-/// # Ok::<(), serde_json::Error>(())
-/// ```
-pub fn check(credential: &JwtCredential) -> Result<(), FieldError> {
-    key::key_of(credential).map(drop)
 }

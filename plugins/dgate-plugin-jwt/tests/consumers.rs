@@ -1,4 +1,4 @@
-//! `jwt` with keys of consumers, through the public API: good tokens of every algorithm, and what attackers make of them.
+//! Tests `jwt` with keys of consumers through the public API: valid tokens of every algorithm, and forged ones.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 #![allow(dead_code, reason = "each test uses a part of the support")]
@@ -13,7 +13,7 @@ use support::{Signer, b64, bear, challenge, good, in_seconds, mac, of_ann, reaso
 
 const CLAIM: &str = "them";
 
-/// A key of `ann`, and the plugin that knows it.
+/// A key of `ann`, and a stack that accepts it.
 fn one(algorithm: &str) -> (Signer, dgate_core::Pipeline) {
     let signer = Signer::new(algorithm);
     let stack = of_ann(json!({}), vec![signer.credential(CLAIM, algorithm)]);
@@ -21,8 +21,8 @@ fn one(algorithm: &str) -> (Signer, dgate_core::Pipeline) {
 }
 
 #[tokio::test]
-async fn every_algorithm_lets_the_consumer_in_and_no_other_does_with_its_key() {
-    // A key of RSA takes its time to make: one does for all six.
+async fn accepts_each_algorithm_only_with_its_own_key() {
+    // Creating an RSA key takes long, so all six RSA algorithms share one.
     let kinds = ["HS256", "RS256", "ES256", "ES384", "ES512", "EdDSA"];
     let [own, others] = [(); 2].map(|()| kinds.map(|kind| (kind, Signer::new(kind))));
     let of = |signers: &'static [(&str, Signer)], algorithm: &str| {
@@ -38,7 +38,7 @@ async fn every_algorithm_lets_the_consumer_in_and_no_other_does_with_its_key() {
         let signer = of(own, algorithm);
         let stack = of_ann(json!({}), vec![signer.credential(CLAIM, algorithm)]);
         let token = signer.sign(algorithm, json!({}), json!({}));
-        // Twice: the second time it is remembered.
+        // The second request uses the cached result.
         for _ in 0..2 {
             let sent = bear(&stack, &token).await.unwrap();
             assert_eq!(sent["x-consumer-username"], "ann", "{algorithm}");
@@ -49,7 +49,7 @@ async fn every_algorithm_lets_the_consumer_in_and_no_other_does_with_its_key() {
         for other in Algorithm::ALL.map(Algorithm::as_str) {
             let token = of(others, other).sign(other, json!({}), json!({}));
             let why = match other == algorithm {
-                // HMAC has one secret in these tests.
+                // In these tests, all HMAC keys have the same secret.
                 true if algorithm.starts_with("HS") => continue,
                 true => "the signature of the token does not match",
                 false => "the algorithm of the token is not accepted",
@@ -60,7 +60,7 @@ async fn every_algorithm_lets_the_consumer_in_and_no_other_does_with_its_key() {
 }
 
 #[tokio::test]
-async fn a_remembered_token_is_still_looked_at() {
+async fn cached_tokens_are_still_verified() {
     let (signer, stack) = one("ES256");
     let token = signer.sign("ES256", json!({}), json!({}));
     bear(&stack, &token).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_remembered_token_is_still_looked_at() {
     ] {
         reason(bear(&stack, &changed).await);
     }
-    // Another consumer's key with the same name.
+    // A key of another consumer with the same name.
     let other = Signer::new("ES256");
     let stack = of_ann(json!({}), vec![other.credential(CLAIM, "ES256")]);
     let why = reason(bear(&stack, &token).await);
@@ -80,11 +80,11 @@ async fn a_remembered_token_is_still_looked_at() {
 }
 
 #[tokio::test]
-async fn a_token_has_no_say_in_how_it_is_verified() {
+async fn a_token_cannot_choose_how_it_is_verified() {
     let (signer, stack) = one("RS256");
     let claims = good(json!({})).to_string();
     let message = |header: &str| format!("{}.{}", b64(header), b64(&claims));
-    // A public key taken for a shared secret, in all the forms that it may have.
+    // The public key in the role of a shared secret, in all common encodings.
     let n = signer.jwk()["n"].as_str().unwrap().to_owned();
     for secret in [
         signer.pem().into_bytes(),
@@ -111,14 +111,14 @@ async fn a_token_has_no_say_in_how_it_is_verified() {
             "{algorithm}"
         );
     }
-    // One key, another way to sign with it.
+    // The same key with another algorithm.
     for other in ["RS384", "RS512", "PS256"] {
         let token = signer.sign(other, json!({}), json!({}));
         reason(bear(&stack, &token).await);
         let lying = signer.sign_text(other, r#"{"alg":"RS256"}"#, &claims);
         reason(bear(&stack, &lying).await);
     }
-    // Keys that a token brings along are not looked at.
+    // Keys in the token itself are ignored.
     let own = Signer::new("RS256");
     let brought = json!({"jwk": own.jwk(), "jku": "http://127.0.0.1:1/", "x5c": [b64(own.der())]});
     let token = own.sign("RS256", brought, json!({}));
@@ -127,7 +127,7 @@ async fn a_token_has_no_say_in_how_it_is_verified() {
 }
 
 #[tokio::test]
-async fn what_can_be_read_in_two_ways_or_in_none_is_refused() {
+async fn rejects_ambiguous_and_malformed_tokens() {
     let (signer, stack) = one("HS256");
     let (header, claims) = (r#"{"alg":"HS256"}"#, good(json!({})).to_string());
     let sign = |header: &str, claims: &str| signer.sign_text("HS256", header, claims);
@@ -177,7 +177,7 @@ async fn what_can_be_read_in_two_ways_or_in_none_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_token_is_refused() {
+async fn rejects_texts_that_are_not_tokens() {
     let (signer, stack) = one("HS256");
     let token = signer.sign("HS256", json!({}), json!({}));
     let (message, signature) = token.rsplit_once('.').unwrap();
@@ -212,7 +212,7 @@ async fn what_is_no_token_is_refused() {
         }
         reason(bear(&stack, text).await);
     }
-    // The last digit of base64url has bits to spare: one signature has one text.
+    // The last base64url character has unused bits. They must be zero, so each signature has only one encoding.
     let last = signature.as_bytes()[signature.len() - 1];
     let spare = (last + 1) as char;
     let token = format!("{message}.{}{spare}", &signature[..signature.len() - 1]);
@@ -220,7 +220,7 @@ async fn what_is_no_token_is_refused() {
 }
 
 #[tokio::test]
-async fn where_the_token_stands() {
+async fn reads_the_token_from_the_authorization_header() {
     let (signer, stack) = one("HS256");
     let token = signer.sign("HS256", json!({}), json!({}));
     for scheme in ["Bearer", "bearer", "BEARER", "Bearer  "] {
@@ -231,7 +231,7 @@ async fn where_the_token_stands() {
         let why = reason(send(&stack, several).await);
         assert_eq!(why, "there is more than one Authorization header");
     }
-    // Nothing that is a token: no error is told, only what is needed (RFC 6750 section 3.1).
+    // Without a token, the response contains a challenge but no error (RFC 6750 section 3.1).
     for nothing in [&[][..], &["Basic YTpi"], &["Bearertoken x"], &[&token]] {
         let error = send(&stack, nothing).await.unwrap_err();
         assert_eq!(challenge(&error), "Bearer realm=\"dgate\"", "{nothing:?}");
@@ -243,7 +243,7 @@ async fn where_the_token_stands() {
 }
 
 #[tokio::test]
-async fn claims_are_those_of_now_and_of_a_known_key() {
+async fn checks_times_and_the_key_claim() {
     let (signer, stack) = one("HS256");
     let expired = "the token has expired";
     for (claims, why) in [
@@ -278,7 +278,7 @@ async fn claims_are_those_of_now_and_of_a_known_key() {
 }
 
 #[tokio::test]
-async fn the_configuration_narrows() {
+async fn applies_its_configuration() {
     let signer = Signer::new("HS256");
     let credential = || vec![signer.credential(CLAIM, "HS256")];
     let token = |claims| signer.sign("HS256", json!({}), claims);
@@ -311,7 +311,7 @@ async fn the_configuration_narrows() {
 }
 
 #[test]
-fn credentials_are_looked_at_before_they_are_taken() {
+fn rejects_invalid_credentials() {
     let [rsa, ec, ed] = ["RS256", "ES256", "EdDSA"].map(Signer::new);
     let p384 = Signer::new("ES384");
     let long = "x".repeat(64);
@@ -383,7 +383,7 @@ fn credentials_are_looked_at_before_they_are_taken() {
         (
             json!({"key": "k", "algorithm": "RS256", "public_key": "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----"}),
             Some("/public_key"),
-            "of RSA with 2048",
+            "RSA public key with 2048",
         ),
         (
             json!({"key": "k", "algorithm": "RS256", "public_key": "-----BEGIN PRIVATE KEY-----\nAA==\n-----END PRIVATE KEY-----"}),
@@ -393,7 +393,7 @@ fn credentials_are_looked_at_before_they_are_taken() {
         (
             ec.credential("k", "RS256"),
             Some("/public_key"),
-            "of RSA with 2048",
+            "RSA public key with 2048",
         ),
         (rsa.credential("k", "ES256"), Some("/public_key"), "P-256"),
         (p384.credential("k", "ES256"), Some("/public_key"), "P-256"),
@@ -402,7 +402,7 @@ fn credentials_are_looked_at_before_they_are_taken() {
         (
             json!({"key": "k", "algorithm": "RS256", "public_key": SHORT_RSA}),
             Some("/public_key"),
-            "of RSA with 2048",
+            "RSA public key with 2048",
         ),
     ] {
         let given: JwtCredential = serde_json::from_value(credential.clone()).unwrap();
@@ -415,7 +415,7 @@ fn credentials_are_looked_at_before_they_are_taken() {
     }
 }
 
-/// 1024 bits, which RFC 7518 section 3.3 forbids.
+/// A key with 1024 bits, which RFC 7518 section 3.3 forbids.
 const SHORT_RSA: &str = "-----BEGIN PUBLIC KEY-----\n\
     MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQDKxKkrtc1K/UTPWLZMLkQbsyVs\n\
     B/+aEOIzkjQLhvokUp0iGl+B511cox/CIG27F9VzOcZsHw5+1+P8mk3nMhFBxqzR\n\
@@ -424,7 +424,7 @@ const SHORT_RSA: &str = "-----BEGIN PUBLIC KEY-----\n\
     -----END PUBLIC KEY-----";
 
 #[test]
-fn a_wrong_configuration_is_told_at_its_field() {
+fn configuration_errors_name_the_field() {
     let issuer = |more: Value| {
         let mut config =
             json!({"jwks_uri": "https://issuer.test/keys", "issuer": "https://issuer.test"});

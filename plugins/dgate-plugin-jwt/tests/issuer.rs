@@ -1,4 +1,4 @@
-//! `jwt` with the key set of an issuer on a real listener: which keys are taken, and when they are fetched.
+//! Tests `jwt` with the key set of an issuer on a real listener: which keys are accepted, and when they are fetched.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 #![allow(dead_code, reason = "each test uses a part of the support")]
@@ -19,20 +19,20 @@ use support::{Signer, b64, bear, good, mac, plugin, reason, stack};
 use tokio::sync::Notify;
 use tower::ServiceExt;
 
-/// An issuer that answers with what it was last told to.
+/// An issuer with a configurable response.
 #[derive(Clone)]
 struct Issuer(Arc<Played>);
 
 struct Played {
     answer: Mutex<(StatusCode, String)>,
     asked: AtomicUsize,
-    /// Answers wait for this when it is there.
+    /// If set, responses wait for it.
     gate: Mutex<Option<Arc<Notify>>>,
     gone: Notify,
     url: String,
 }
 
-/// Tells when an answer is given up.
+/// Signals that a request was cancelled.
 struct Gone<'a>(&'a Played);
 
 impl Drop for Gone<'_> {
@@ -99,7 +99,7 @@ impl Issuer {
         stack(plugin(self.config(json!({}))))
     }
 
-    /// The issuer has this many requests behind it, soon.
+    /// Waits until the issuer has received this many requests.
     async fn is_asked(&self, times: usize) {
         for _ in 0..1000 {
             if self.asked() >= times {
@@ -111,14 +111,14 @@ impl Issuer {
     }
 }
 
-/// Lets time go by, without waiting for it.
+/// Advances the clock without waiting.
 async fn later(seconds: u64) {
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(seconds)).await;
     tokio::time::resume();
 }
 
-/// Does what asks nobody, while the clock stands: however long a loaded machine takes.
+/// Runs a future with a paused clock. It must not need the network.
 async fn meanwhile<T>(done: impl Future<Output = T>) -> T {
     tokio::time::pause();
     let done = done.await;
@@ -126,7 +126,7 @@ async fn meanwhile<T>(done: impl Future<Output = T>) -> T {
     done
 }
 
-/// A key with its name, and what signs with it.
+/// A key with a name, and its signer.
 fn named(algorithm: &str, kid: &str) -> (Signer, Value) {
     let signer = Signer::new(algorithm);
     let jwk = signer.jwk_with(json!({"kid": kid, "alg": algorithm, "use": "sig"}));
@@ -138,7 +138,7 @@ fn token(signer: &Signer, algorithm: &str, kid: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_token_of_the_issuer_needs_no_consumer() {
+async fn accepts_tokens_of_the_issuer_without_consumers() {
     for algorithm in ["RS512", "PS384", "ES256", "ES384", "ES512", "EdDSA"] {
         let (signer, jwk) = named(algorithm, "k");
         let issuer = Issuer::with(vec![jwk]).await;
@@ -155,7 +155,7 @@ async fn a_token_of_the_issuer_needs_no_consumer() {
 }
 
 #[tokio::test]
-async fn an_issuer_may_have_a_name() {
+async fn resolves_the_host_name_of_the_issuer() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let url = issuer.0.url.replace("127.0.0.1", "localhost");
@@ -165,7 +165,7 @@ async fn an_issuer_may_have_a_name() {
 }
 
 #[tokio::test]
-async fn hooks_further_in_see_the_claims() {
+async fn inner_hooks_can_read_the_claims() {
     let (signer, jwk) = named("EdDSA", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let stack = issuer.stack();
@@ -178,11 +178,11 @@ async fn hooks_further_in_see_the_claims() {
     ctx.attach(&mut request);
     stack.oneshot(request).await.unwrap();
     let identity = ctx.identity().unwrap();
-    // Without a subject it is known by its issuer.
+    // Without a subject, the identity has the name of the issuer.
     assert_eq!(identity.name, "them");
     assert_eq!(identity.metadata["scope"], "read");
 
-    // Blanks at the ends would be lost on the way to the upstream.
+    // Spaces at the start and end of a header value would be lost.
     for sub in [
         json!(7),
         json!(""),
@@ -198,7 +198,7 @@ async fn hooks_further_in_see_the_claims() {
 }
 
 #[tokio::test]
-async fn claims_are_those_of_the_issuer() {
+async fn checks_claims_before_it_fetches_keys() {
     let (signer, jwk) = named("EdDSA", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let stack = issuer.stack();
@@ -220,12 +220,12 @@ async fn claims_are_those_of_the_issuer() {
         let token = signer.sign("EdDSA", json!({"kid": "unknown"}), claims);
         assert_eq!(reason(bear(&stack, &token).await), why);
     }
-    // Nobody was asked for the keys of such tokens.
+    // The keys were not fetched for these tokens.
     assert_eq!(issuer.asked(), 0);
 }
 
 #[tokio::test]
-async fn only_a_key_that_is_for_it_verifies_a_token() {
+async fn uses_only_keys_that_match_the_token() {
     let unknown = "no key is known for the token";
     let algorithm = "the algorithm of the token is not accepted";
     let signature = "the signature of the token does not match";
@@ -304,17 +304,17 @@ async fn only_a_key_that_is_for_it_verifies_a_token() {
         (with(&ec, json!({"kty": "RSA"})), &ec_token, Some(unknown)),
         (with(&ec, json!({"kty": null})), &ec_token, Some(unknown)),
         (with(&ec, json!({"y": "AAAA"})), &ec_token, Some(unknown)),
-        // Not on the curve.
+        // The point is not on the curve.
         (with(&ec, json!({"x": y})), &ec_token, Some(unknown)),
         (with(&ec, json!({"kid": 7})), &ec_token, Some(unknown)),
         (with(&ec, json!({"kid": null})), &ec_token, Some(unknown)),
         (with(&ec, json!({"kid": "K"})), &ec_token, Some(unknown)),
         (with(&p384, json!({})), &ec_token, Some(unknown)),
-        // Without a name the token has only one key that it may be.
+        // A token without a key name is accepted only if one key fits.
         (with(&ec, json!({"kid": null})), &nameless, None),
         (with(&ec, json!({})), &nameless, None),
         (other_ec.clone(), &nameless, Some(signature)),
-        // Which way of RSA, the key says if it says anything.
+        // An RSA key may name its algorithm.
         (with(&rsa, json!({})), &rs_token, None),
         (with(&rsa, json!({})), &ps_token, None),
         (with(&rsa, json!({"alg": "PS256"})), &ps_token, None),
@@ -331,7 +331,7 @@ async fn only_a_key_that_is_for_it_verifies_a_token() {
         (with(&rsa, json!({"e": ""})), &rs_token, Some(unknown)),
         (with(&rsa, json!({"n": "AQAB"})), &rs_token, Some(unknown)),
         (with(&rsa, json!({"n": null})), &rs_token, Some(unknown)),
-        // Names of RFC 9864.
+        // The algorithm names of RFC 9864.
         (with(&ed, json!({"alg": "Ed25519"})), &ed_token, None),
         (with(&ed, json!({"alg": "EdDSA"})), &ed_named, None),
         (
@@ -339,7 +339,7 @@ async fn only_a_key_that_is_for_it_verifies_a_token() {
             &ed_token,
             Some(unknown),
         ),
-        // A secret is none when it is published.
+        // Shared secrets in a public key set are ignored.
         (
             with(&Signer::new("HS256"), json!({"alg": "HS256"})),
             &confused,
@@ -347,7 +347,7 @@ async fn only_a_key_that_is_for_it_verifies_a_token() {
         ),
         (with(&rsa, json!({})), &confused, Some(algorithm)),
     ] {
-        // A second key, so that a set without the first is still one.
+        // The second key keeps the set valid if the first one is ignored.
         let issuer = Issuer::with(vec![json!("no key"), jwk.clone(), spare.clone()]).await;
         let sent = bear(&issuer.stack(), token).await;
         match why {
@@ -355,14 +355,14 @@ async fn only_a_key_that_is_for_it_verifies_a_token() {
             Some(why) => assert_eq!(reason(sent), why, "{jwk}"),
         }
     }
-    // Two that it may be: none is tried out.
+    // If several keys fit, none is tried.
     let issuer = Issuer::with(vec![with(&ec, json!({})), other_ec]).await;
     let why = reason(bear(&issuer.stack(), &nameless).await);
     assert_eq!(why, unknown);
 }
 
 #[tokio::test]
-async fn algorithms_that_are_not_listed_are_not_accepted() {
+async fn rejects_algorithms_that_are_not_listed() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let token = token(&signer, "ES256", "k");
@@ -375,7 +375,7 @@ async fn algorithms_that_are_not_listed_are_not_accepted() {
 }
 
 #[tokio::test]
-async fn keys_that_are_made_up_ask_the_issuer_seldom() {
+async fn unknown_key_names_rarely_cause_a_fetch() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let stack = issuer.stack();
@@ -389,7 +389,7 @@ async fn keys_that_are_made_up_ask_the_issuer_seldom() {
     attack().await;
     meanwhile(attack()).await;
     assert_eq!(issuer.asked(), 1);
-    // One more for each 2 s of it, and good tokens ask for nothing.
+    // There is at most one fetch every 2 s, and none for valid tokens.
     later(3).await;
     attack().await;
     meanwhile(attack()).await;
@@ -400,7 +400,7 @@ async fn keys_that_are_made_up_ask_the_issuer_seldom() {
 }
 
 #[tokio::test]
-async fn a_new_key_is_known_with_its_first_token() {
+async fn fetches_a_new_key_for_its_first_token() {
     let ((old, old_jwk), (new, new_jwk)) = (named("ES256", "k1"), named("ES256", "k2"));
     let issuer = Issuer::with(vec![old_jwk.clone()]).await;
     let stack = issuer.stack();
@@ -410,7 +410,7 @@ async fn a_new_key_is_known_with_its_first_token() {
     bear(&stack, &token(&new, "ES256", "k2")).await.unwrap();
     bear(&stack, &token(&old, "ES256", "k1")).await.unwrap();
     assert_eq!(issuer.asked(), 2);
-    // The old one is taken back: it goes when the set is fetched again.
+    // A removed key is valid until the next fetch.
     issuer.publish(vec![new_jwk]);
     later(601).await;
     bear(&stack, &token(&old, "ES256", "k1")).await.unwrap();
@@ -427,7 +427,7 @@ async fn a_new_key_is_known_with_its_first_token() {
 }
 
 #[tokio::test]
-async fn a_key_that_was_taken_back_is_not_believed_after_a_long_rest() {
+async fn rejects_a_removed_key_after_a_long_idle_time() {
     let ((old, old_jwk), (new, new_jwk)) = (named("ES256", "k1"), named("ES256", "k2"));
     let issuer = Issuer::with(vec![old_jwk]).await;
     let stack = issuer.stack();
@@ -441,7 +441,7 @@ async fn a_key_that_was_taken_back_is_not_believed_after_a_long_rest() {
 }
 
 #[tokio::test]
-async fn an_issuer_that_takes_all_its_keys_back_is_believed() {
+async fn accepts_an_empty_key_set() {
     let (signer, jwk) = named("ES256", "k");
     let for_others = signer.jwk_with(json!({"kid": "k", "use": "enc"}));
     for published in [Vec::new(), vec![for_others]] {
@@ -457,7 +457,7 @@ async fn an_issuer_that_takes_all_its_keys_back_is_believed() {
 }
 
 #[tokio::test]
-async fn a_new_key_under_an_old_name_is_known_with_its_first_token() {
+async fn fetches_a_new_key_with_an_old_name_for_its_first_token() {
     let ((old, old_jwk), (new, new_jwk)) = (named("ES256", "k"), named("ES256", "k"));
     let (other, other_jwk) = named("EdDSA", "k");
     let issuer = Issuer::with(vec![old_jwk]).await;
@@ -466,7 +466,7 @@ async fn a_new_key_under_an_old_name_is_known_with_its_first_token() {
     issuer.publish(vec![new_jwk]);
     later(3).await;
     bear(&stack, &token(&new, "ES256", "k")).await.unwrap();
-    // What cannot be right now asks nobody: the set was fetched just before.
+    // The set was fetched just before, so an invalid token does not cause another fetch.
     let why = reason(meanwhile(bear(&stack, &token(&old, "ES256", "k"))).await);
     assert_eq!(why, "the signature of the token does not match");
     assert_eq!(issuer.asked(), 2);
@@ -477,7 +477,7 @@ async fn a_new_key_under_an_old_name_is_known_with_its_first_token() {
 }
 
 #[tokio::test]
-async fn old_keys_serve_while_the_issuer_is_away() {
+async fn uses_old_keys_while_the_issuer_fails() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let stack = issuer.stack();
@@ -498,11 +498,11 @@ async fn old_keys_serve_while_the_issuer_is_away() {
         later(100_000).await;
         bear(&stack, &token).await.unwrap();
         assert_eq!(issuer.asked(), before + 1);
-        // At once, and without another fetch.
+        // The next request succeeds immediately and without a fetch.
         meanwhile(bear(&stack, &token)).await.unwrap();
         assert_eq!(issuer.asked(), before + 1);
     }
-    // Now it takes the question and does not answer: nobody waits for it again.
+    // The issuer accepts the request but does not respond. Requests do not wait for it.
     let before = issuer.asked();
     let _gate = issuer.hold();
     later(3).await;
@@ -514,7 +514,7 @@ async fn old_keys_serve_while_the_issuer_is_away() {
 }
 
 #[tokio::test]
-async fn without_any_keys_it_cannot_be_told() {
+async fn responds_with_503_without_any_keys() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(Vec::new()).await;
     issuer.answer(503, String::new());
@@ -538,7 +538,7 @@ async fn without_any_keys_it_cannot_be_told() {
     bear(&stack, &token).await.unwrap();
     assert_eq!(issuer.asked(), 2);
 
-    // Nobody listens there.
+    // There is no listener on this port.
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", closed.local_addr().unwrap());
     drop(closed);
@@ -547,13 +547,13 @@ async fn without_any_keys_it_cannot_be_told() {
 }
 
 #[tokio::test]
-async fn many_wait_for_one_fetch_and_none_of_them_ends_it() {
+async fn requests_share_one_fetch_that_survives_its_first_client() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let gate = issuer.hold();
     let stack = issuer.stack();
     let token = token(&signer, "ES256", "k");
-    // Whoever asks first goes away.
+    // The client that started the fetch disconnects.
     let first = tokio::spawn({
         let (stack, token) = (stack.clone(), token.clone());
         async move { bear(&stack, &token).await }
@@ -570,7 +570,7 @@ async fn many_wait_for_one_fetch_and_none_of_them_ends_it() {
 }
 
 #[tokio::test]
-async fn a_fetch_ends_with_the_plugin() {
+async fn dropping_the_plugin_cancels_its_fetch() {
     let (signer, jwk) = named("ES256", "k");
     let issuer = Issuer::with(vec![jwk]).await;
     let _gate = issuer.hold();
@@ -580,7 +580,7 @@ async fn a_fetch_ends_with_the_plugin() {
     issuer.is_asked(1).await;
     waiting.abort();
     assert!(waiting.await.unwrap_err().is_cancelled());
-    // The connection is closed, long before the fetch would be given up.
+    // The connection is closed long before the timeout of the fetch.
     let gone = tokio::time::timeout(Duration::from_secs(4), issuer.0.gone.notified());
     gone.await.expect("the fetch goes on without the plugin");
 }

@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves.
+//! The plugin without a gateway: a layer in a stack that axum serves.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-key-auth --example key_auth
@@ -14,7 +14,7 @@ use tower::Layer;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let ann = Consumer::new("ann", vec![Credential::Key("s3cret".into())]);
-    let consumers = Consumers::new(vec![ann]).map_err(|_| "a key is there twice")?;
+    let consumers = Consumers::new(vec![ann]).map_err(|_| "a key exists twice")?;
     let key_auth = KeyAuth::new(KeyAuthConfig::default())?.among(consumers.into());
     let stack = Pipeline::builder()
         .layer(ModuleLayer::plugin(key_auth))

@@ -1,4 +1,4 @@
-//! `key-auth`: only requests with the API key of a consumer.
+//! The plugin `key-auth` authenticates consumers by an API key.
 //!
 //! ```
 //! use dgate_core::consumer::{Consumer, Consumers, Credential};
@@ -7,7 +7,7 @@
 //! use tower::ServiceExt;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
 //! let ann = Consumer::new("ann", vec![Credential::Key("s3cret".into())]);
-//! let consumers = Consumers::new(vec![ann]).expect("one key is not twice there");
+//! let consumers = Consumers::new(vec![ann]).expect("no duplicate keys");
 //! let key_auth = KeyAuth::new(KeyAuthConfig::default())?.among(consumers.into());
 //! let stack = Pipeline::builder()
 //!     .layer(ModuleLayer::plugin(key_auth))
@@ -30,33 +30,32 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Lets requests with the API key of a consumer through, and refuses the others with 401 `unauthorized`.
+/// Authenticates consumers by an API key.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyAuthConfig {
-    /// Names of the headers and query parameters that carry the key. Default `[apikey]`. In the header `Authorization`
-    /// the key may stand behind `Bearer`.
+    /// Names of the headers and query parameters with the key. In `Authorization`, the key can follow `Bearer`. Default
+    /// `[apikey]`.
     #[schemars(length(min = 1))]
     pub key_names: Vec<String>,
-    /// Where keys are looked for: `header`, `query` or both. Default both.
+    /// Where the key can be: `header`, `query` or both. Default both.
     #[schemars(length(min = 1))]
     pub r#in: Vec<Place>,
-    /// Takes the key out of the request before it goes on. Default true.
+    /// Removes the key from the request. Default true.
     pub hide_credentials: bool,
-    /// Name of the consumer that requests without any key pass as; absent, they are refused. A wrong key is refused
-    /// in any case.
+    /// Consumer for requests without a key. Without it, they are rejected. Invalid keys are always rejected.
     pub anonymous: Option<String>,
 }
 
-/// Where a key may stand.
+/// Where the key can be.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
     /// In a header.
     Header,
-    /// In a parameter of the query.
+    /// In a query parameter.
     Query,
 }
 
@@ -72,13 +71,13 @@ impl Default for KeyAuthConfig {
 }
 
 impl KeyAuthConfig {
-    /// With keys under these names.
+    /// Sets the names of the headers and query parameters.
     pub fn key_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.key_names = names.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Requests without a key pass as this consumer.
+    /// Sets the consumer for requests without a key.
     pub fn anonymous(mut self, consumer: impl Into<String>) -> Self {
         self.anonymous = Some(consumer.into());
         self
@@ -90,18 +89,18 @@ impl KeyAuthConfig {
 pub struct KeyAuth {
     access: Access,
     anonymous: Option<String>,
-    /// Empty when keys are looked for in the query alone.
+    /// The headers with keys, if any.
     headers: Vec<HeaderName>,
-    /// Empty when they are looked for in headers alone.
+    /// The query parameters with keys, if any.
     params: Vec<String>,
     hide: bool,
 }
 
 impl KeyAuth {
-    /// A plugin that asks for keys.
+    /// Creates the plugin.
     ///
     /// # Errors
-    /// No name or no place to look for keys, or a name that no header can have.
+    /// `key_names` or `in` is empty, or a name is not valid for a header.
     pub fn new(config: KeyAuthConfig) -> Result<Self, FieldError> {
         let (names, places) = (&config.key_names, &config.r#in);
         if places.is_empty() {
@@ -117,7 +116,8 @@ impl KeyAuth {
                 return Err(FieldError::new(pointer, "expected a name"));
             }
             if places.contains(&Place::Header) {
-                let no_header = |_| FieldError::new(pointer, format!("`{name}` is no header name"));
+                let no_header =
+                    |_| FieldError::new(pointer, format!("invalid header name `{name}`"));
                 headers.push(name.parse().map_err(no_header)?);
             }
         }
@@ -135,7 +135,7 @@ impl KeyAuth {
         })
     }
 
-    /// Looks for consumers here and not in the exchange's route: for a stack of one's own.
+    /// Uses these consumers instead of those of the exchange's route. For stacks outside a gateway.
     pub fn among(mut self, consumers: Arc<Consumers>) -> Self {
         self.access = self.access.among(consumers);
         self
@@ -146,7 +146,7 @@ impl KeyAuth {
         let mut show = |key: &[u8]| {
             proof = match proof {
                 Proof::Missing => self.prove(ctx, key),
-                // Which of them the next one behind us would believe is not known.
+                // The upstream might use another one of them than this plugin.
                 _ => Proof::Wrong("the request has more than one API key"),
             }
         };
@@ -176,8 +176,14 @@ impl KeyAuth {
     }
 
     fn prove(&self, ctx: &Exchange, key: &[u8]) -> Proof {
-        let found = self.access.consumers(ctx).and_then(|all| all.by_key(key));
-        found.map_or(Proof::Wrong("the API key is not valid"), Proof::from)
+        let all = self.access.consumers(ctx);
+        match all.and_then(|all| all.by_key(key)) {
+            Some(found) => found.into(),
+            None if all.is_some_and(|all| all.has_expired(key)) => {
+                Proof::Wrong("the API key has expired")
+            }
+            None => Proof::Wrong("the API key is not valid"),
+        }
     }
 
     fn strip(&self, ctx: &Exchange, req: &mut Request) -> Result<(), Error> {
@@ -197,8 +203,8 @@ impl KeyAuth {
     }
 }
 
-/// The key in a header of this name. `Authorization` is not only for keys: there one stands alone or behind `Bearer`,
-/// and what has another scheme is none.
+/// Finds the key in the value of a header. In `Authorization`, the key is the whole value or follows `Bearer`. Other
+/// schemes are ignored.
 fn key_in<'a>(name: &HeaderName, value: &'a HeaderValue) -> Option<&'a [u8]> {
     let value = value.as_bytes();
     if *name != header::AUTHORIZATION {

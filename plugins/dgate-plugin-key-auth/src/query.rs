@@ -1,4 +1,4 @@
-//! Keys in the query of a request target. Other parameters stay byte for byte.
+//! Finds and removes keys in the query of a request target. Other parameters stay byte for byte.
 
 use dgate_core::{Error, ErrorKind};
 use form_urlencoded::parse;
@@ -6,7 +6,7 @@ use http::Uri;
 use http::uri::PathAndQuery;
 use std::borrow::Cow;
 
-/// The values of the parameters of these names, decoded.
+/// The decoded values of the parameters with these names.
 pub(crate) fn pairs<'a>(query: &'a str, names: &'a [String]) -> impl Iterator<Item = Cow<'a, str>> {
     let all = parse(query.as_bytes());
     all.filter(|(name, _)| named(name, names))
@@ -17,7 +17,7 @@ fn named(name: &str, names: &[String]) -> bool {
     names.iter().any(|known| known == name)
 }
 
-/// The target without the parameters of these names, however they are written; `None` when it has none of them.
+/// The target without the parameters with these names, in any encoding. Returns `None` if it has none of them.
 pub(crate) fn without(uri: &Uri, names: &[String]) -> Result<Option<Uri>, Error> {
     let query = uri.query().unwrap_or_default();
     let kept = |pair: &&str| !parse(pair.as_bytes()).any(|(name, _)| named(&name, names));
@@ -29,7 +29,7 @@ pub(crate) fn without(uri: &Uri, names: &[String]) -> Result<Option<Uri>, Error>
         "" => uri.path().to_owned(),
         rest => format!("{}?{rest}", uri.path()),
     };
-    // A part of a valid target is valid.
+    // Cannot fail, because the rest of a valid target is valid.
     let broken = |cause| Error::new(ErrorKind::BadRequest).with_cause(cause);
     let mut parts = uri.clone().into_parts();
     let target = PathAndQuery::try_from(target).map_err(|e| broken(e.to_string()))?;
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_key_goes_and_the_rest_stays_byte_for_byte() {
+    fn removes_only_the_key_and_keeps_all_other_bytes() {
         let names = ["apikey".to_owned(), "k y".to_owned()];
         for (target, left) in [
             ("/a?apikey=x", Some("/a")),

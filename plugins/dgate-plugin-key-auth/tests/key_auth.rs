@@ -1,4 +1,4 @@
-//! `key-auth` in a pipeline: who is let through, and what goes on to the upstream.
+//! Tests `key-auth` in a pipeline: which requests are accepted, and what the upstream gets.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tower::{Layer, ServiceExt};
 
-/// Answers with the target and the headers that it got.
+/// Responds with the target and the headers of the request.
 struct Echo;
 
 impl Answer for Echo {
@@ -23,7 +23,7 @@ impl Answer for Echo {
     }
 }
 
-/// The headers that went on, or the status of the refusal.
+/// The response with the forwarded headers, or the status of the error.
 async fn ask(config: Value, target: &str, headers: &[(&str, &str)]) -> Result<Seen, u16> {
     let config: KeyAuthConfig = serde_json::from_value(config).unwrap();
     let ann = Consumer::new("ann", vec![Credential::Key("k ann+1".into())]);
@@ -63,7 +63,7 @@ impl Seen {
 }
 
 #[tokio::test]
-async fn a_key_is_found_where_it_is_looked_for() {
+async fn reads_keys_from_headers_and_the_query() {
     let both = json!({});
     for (config, target, headers, who) in [
         (&both, "/", &[("apikey", "k-bob")][..], Some("bob")),
@@ -97,7 +97,7 @@ async fn a_key_is_found_where_it_is_looked_for() {
 }
 
 #[tokio::test]
-async fn more_than_one_key_is_refused() {
+async fn rejects_requests_with_several_keys() {
     let names = json!({"key_names": ["a", "b"]});
     for (target, headers) in [
         ("/", &[("a", "k-bob"), ("a", "k-bob")][..]),
@@ -110,7 +110,7 @@ async fn more_than_one_key_is_refused() {
 }
 
 #[tokio::test]
-async fn the_key_stays_behind_unless_it_is_wanted() {
+async fn hides_the_key_from_the_upstream_by_default() {
     let headers = [
         ("apikey", "k-bob"),
         ("x-other", "1"),
@@ -136,14 +136,14 @@ async fn the_key_stays_behind_unless_it_is_wanted() {
 }
 
 #[tokio::test]
-async fn authorization_carries_a_key_alone_or_as_bearer() {
+async fn authorization_contains_a_key_with_or_without_bearer() {
     let config = json!({"key_names": ["Authorization"], "anonymous": "guest"});
     for (value, who) in [
         ("k-bob", Ok("bob")),
         ("Bearer k-bob", Ok("bob")),
         ("bearer   k-bob", Ok("bob")),
         ("Bearer k-eve", Err(401)),
-        // For somebody else: no key is shown.
+        // Another scheme counts as a request without a key.
         ("Basic YTpi", Ok("guest")),
     ] {
         let seen = ask(config.clone(), "/", &[("authorization", value)]).await;
@@ -157,7 +157,7 @@ async fn authorization_carries_a_key_alone_or_as_bearer() {
 }
 
 #[tokio::test]
-async fn without_a_key_a_request_passes_as_the_anonymous_consumer() {
+async fn requests_without_a_key_use_the_anonymous_consumer() {
     let config = json!({"anonymous": "guest"});
     assert_eq!(ask(config.clone(), "/", &[]).await.unwrap().who(), "guest");
     let wrong = ask(config, "/", &[("apikey", "k-eve")]).await;
@@ -165,7 +165,7 @@ async fn without_a_key_a_request_passes_as_the_anonymous_consumer() {
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn configuration_errors_name_the_field() {
     let mut registry = Registry::default();
     registry.add::<KeyAuth>();
     let entry = registry.get("key-auth").unwrap();

@@ -1,4 +1,4 @@
-//! `mock`: answers by itself.
+//! `mock`: returns a fixed response.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Setup};
@@ -26,19 +26,19 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Answers by itself, after a delay if there is one; nothing further in sees the request.
+/// Returns a fixed response.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct MockConfig {
-    /// The status. Default 200.
+    /// Response status. Default 200.
     #[schemars(range(min = 200, max = 599))]
     pub status: u16,
-    /// Headers of the answer. A body without a `Content-Type` here is `text/plain` or `application/json`.
+    /// Response headers. Without a `Content-Type`, a body is `text/plain` or `application/json`.
     pub headers: BTreeMap<String, String>,
-    /// The body: a text as it is, anything else as JSON. Left out, there is none.
+    /// Response body: a string is sent as text, anything else as JSON. Empty by default.
     pub body: Option<Value>,
-    /// How long the answer is held back. Default 0s.
+    /// Delay before the response. Default 0s.
     pub delay: Duration,
 }
 
@@ -54,13 +54,13 @@ impl Default for MockConfig {
 }
 
 impl MockConfig {
-    /// Answers with this status.
+    /// Sets the status.
     pub fn status(mut self, status: u16) -> Self {
         self.status = status;
         self
     }
 
-    /// Answers with this body.
+    /// Sets the body.
     pub fn body(mut self, body: impl Into<Value>) -> Self {
         self.body = Some(body.into());
         self
@@ -91,9 +91,12 @@ impl Plugin for Mock {
             Some(Value::String(text)) => (text.into(), Some("text/plain; charset=utf-8")),
             Some(other) => (other.to_string().into(), Some("application/json")),
         };
-        // RFC 9110 §15.3.5, §15.3.6, §15.4.5
+        // These responses have no body (RFC 9110 §15.3.5, §15.3.6, §15.4.5).
         if matches!(config.status, 204 | 205 | 304) && !body.is_empty() {
-            let text = format!("an answer with status {} has no body", config.status);
+            let text = format!(
+                "a response with status {} cannot have a body",
+                config.status
+            );
             return Err(FieldError::new("/body", text).into());
         }
         let mut headers = HeaderMap::new();
@@ -105,12 +108,13 @@ impl Plugin for Mock {
                 let escaped = text.replace('~', "~0").replace('/', "~1");
                 FieldError::new(format!("/headers/{escaped}"), detail)
             };
-            let name: HeaderName = text.parse().map_err(|_| wrong("this is no header name"))?;
+            let name: HeaderName = text.parse().map_err(|_| wrong("invalid header name"))?;
             if is_framing(&name) {
-                return Err(wrong("this belongs to the connection and cannot be set").into());
+                return Err(
+                    wrong("this header belongs to the connection and cannot be set").into(),
+                );
             }
-            let value = HeaderValue::from_str(value)
-                .map_err(|_| wrong("the text cannot stand in a header"))?;
+            let value = HeaderValue::from_str(value).map_err(|_| wrong("invalid header value"))?;
             headers.insert(name, value);
         }
         Ok(Self {
@@ -121,12 +125,12 @@ impl Plugin for Mock {
         })
     }
 
-    /// Answers where it is listed, before plugins listed later.
+    /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, _ctx: &Exchange, _req: Request) -> Flow<Request> {
         Err(Interrupt::reply(self.answer().await))
     }
 
-    /// The same; that it is here lets a route have no service.
+    /// Returns the same response. With this hook, a route needs no service.
     async fn request_handler(&self, _ctx: &Exchange, _req: Request) -> Flow<Response> {
         Ok(self.answer().await)
     }

@@ -1,4 +1,4 @@
-//! `mock` in a pipeline: what it answers, and when.
+//! Tests of `mock` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -23,7 +23,7 @@ fn plug(config: Value) -> Result<Plugged, BoxError> {
 
 async fn answer(config: Value) -> http::Response<String> {
     let plugged = plug(config).unwrap();
-    // So a route needs no service.
+    // With this hook, a route needs no service.
     assert!(plugged.hooks.points().contains(HookSet::REQUEST_HANDLER));
     let never = service_fn(|_: Request| async {
         panic!("it must not be called") as Result<Response, BoxError>
@@ -38,7 +38,7 @@ async fn answer(config: Value) -> http::Response<String> {
 }
 
 #[tokio::test]
-async fn answers_without_the_service() {
+async fn responds_without_the_service() {
     let empty = answer(json!({})).await;
     assert_eq!((empty.status().as_u16(), empty.body().as_str()), (200, ""));
     assert!(empty.headers().is_empty());
@@ -63,14 +63,14 @@ async fn answers_without_the_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn holds_the_answer_back() {
+async fn delays_the_response() {
     let begun = tokio::time::Instant::now();
     answer(json!({"delay": "300ms"})).await;
     assert_eq!(begun.elapsed(), Duration::from_millis(300));
 }
 
 #[test]
-fn says_which_field_is_wrong() {
+fn reports_the_invalid_field() {
     for (config, pointer) in [
         (json!({"status": 101}), "/status"),
         (json!({"status": 204, "body": "x"}), "/body"),

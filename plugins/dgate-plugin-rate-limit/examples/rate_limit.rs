@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves.
+//! The plugin without a gateway: a layer in a stack that axum serves.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-rate-limit --example rate_limit
@@ -11,12 +11,12 @@ use dgate_plugin_rate_limit::{RateLimitConfig, RateLimitLayer};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // axum knows no client addresses here, so all requests count together.
+    // This axum application has no client addresses, so all requests share one limit.
     let limit = RateLimitConfig::per_second(5).by(Key::Global);
     let stack = Pipeline::builder()
         .layer(RateLimitLayer::new(limit)?)
         .service(Pipeline::handler(async |_: Exchange| "hello\n"));
-    // Outermost the trace layer: it turns errors into answers, as axum requires.
+    // The trace layer is outermost and turns errors into responses, as axum requires.
     let app = axum::Router::new().fallback_service(tower::Layer::layer(&trace(), stack));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
     println!("try: curl -i http://127.0.0.1:8080/");

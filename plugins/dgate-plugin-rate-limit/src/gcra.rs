@@ -1,7 +1,8 @@
-//! The counting: a generic cell rate algorithm (ITU-T I.371), one number for each key.
+//! The generic cell rate algorithm (GCRA, ITU-T I.371), with one number per key.
 //!
-//! That number is when the bucket of the key is full again. A request moves it one interval ahead, and is refused
-//! when that is further ahead than a burst. Nothing runs in the background, and at most 114,688 keys are remembered.
+//! The number is the time at which the key's bucket will be full again. Each request moves it ahead by one interval,
+//! and is rejected if it would be further ahead than a burst allows. There is no background task, and at most 114,688
+//! keys are stored.
 
 use dgate_core::key::Bits;
 use parking_lot::Mutex;
@@ -11,44 +12,45 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shards, so that requests of different keys seldom meet at a lock.
-const SHARDS: usize = 64;
+/// Number of shards, so that requests with different keys rarely need the same lock.
+pub(crate) const SHARDS: usize = 64;
 
-/// Keys of a shard: what a hash map of 2048 buckets holds. All shards together then take at most 4.5 MiB.
-const KEYS: usize = 1792;
+/// Maximum number of keys per shard: the capacity of a hash map with 2048 buckets. All shards together need at most 4.5
+/// MiB.
+pub(crate) const KEYS: usize = 1792;
 
 type Shard = HashMap<u128, u64, BuildHasherDefault<Bits>>;
 
-/// A rate with a burst.
+/// A rate and a burst size.
 #[derive(Clone, Copy, Debug)]
 pub struct Rate {
-    /// Nanoseconds that one request takes of the rate.
-    interval: u64,
-    /// Nanoseconds of a whole burst.
-    capacity: u64,
+    /// The time that one request uses, in nanoseconds.
+    pub(crate) interval: u64,
+    /// The time of a whole burst, in nanoseconds.
+    pub(crate) capacity: u64,
 }
 
-/// What was decided for one request.
+/// The decision for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// When a refused request would be let through; nothing for one that is.
+    /// The time until a rejected request would pass. `None` if the request passes.
     pub wait: Option<Duration>,
-    /// How many more requests would be let through now.
+    /// Number of further requests that would pass now.
     pub remaining: u64,
-    /// When the whole burst is there again.
+    /// The time until the whole burst is available again.
     pub full: Duration,
 }
 
 impl Verdict {
-    /// Whether the request is let through.
+    /// Whether the request passes.
     pub fn allowed(&self) -> bool {
         self.wait.is_none()
     }
 }
 
 impl Rate {
-    /// `limit` requests in `window`, of which `burst` may come at once. At most 10⁶ requests a second, so that an
-    /// interval of whole nanoseconds is exact to 0.1 %; `None` above it, and for a limit or burst of 0.
+    /// `limit` requests per `window`, of which `burst` may arrive at once. The maximum is 10⁶ requests per second, so
+    /// that an interval in whole nanoseconds is accurate to 0.1 %. `None` above that, and if a limit or burst is 0.
     pub fn new(limit: u32, window: Duration, burst: u32) -> Option<Self> {
         let nanos = u64::try_from(window.as_nanos()).ok()?;
         let interval = nanos.checked_div(u64::from(limit))?;
@@ -58,7 +60,8 @@ impl Rate {
         })
     }
 
-    /// Decides for a bucket that is full at `full` when it is `now`; gives the new `full`.
+    /// Decides about a request at the time `now`, for a bucket that will be full at `full`. Also returns the new value
+    /// of `full`.
     fn decide(self, full: u64, now: u64) -> (u64, Verdict) {
         let full = full.max(now);
         let next = full.saturating_add(self.interval);
@@ -80,7 +83,7 @@ impl Rate {
     }
 }
 
-/// The buckets of all keys of one limit.
+/// The buckets of all keys of a limit.
 #[derive(Debug)]
 pub struct Buckets {
     rate: Rate,
@@ -90,19 +93,19 @@ pub struct Buckets {
 
 #[derive(Debug)]
 enum Held {
-    /// All requests have one key: no map, no lock.
+    /// All requests share one key, which needs neither a map nor a lock.
     One(AtomicU64),
     Many(Box<[Mutex<Shard>]>),
 }
 
 impl Buckets {
-    /// Buckets, all of them full.
+    /// Creates full buckets.
     pub fn new(rate: Rate) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
         Self::of(rate, Held::Many(shards))
     }
 
-    /// One bucket, whatever the key.
+    /// Creates a single bucket for all keys.
     pub fn one(rate: Rate) -> Self {
         Self::of(rate, Held::One(AtomicU64::new(0)))
     }
@@ -115,12 +118,12 @@ impl Buckets {
         }
     }
 
-    /// Takes one request from the bucket of a key ([`dgate_core::key::Keys`]), now.
+    /// Counts a request for a key ([`dgate_core::key::Keys`]) at the current time.
     pub fn take(&self, key: u128) -> Verdict {
         self.take_at(key, self.started.elapsed())
     }
 
-    /// Takes one request at a time since the buckets were made. Times may come in any order.
+    /// Counts a request at a time since the creation of the buckets. The times need not be in order.
     pub fn take_at(&self, key: u128, since: Duration) -> Verdict {
         let now = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
         match &self.held {
@@ -138,7 +141,7 @@ impl Buckets {
                 }
             }
             Held::Many(shards) => {
-                // The map hashes by the lower half of the key.
+                // The map uses the lower half of the key as its hash.
                 let mut shard = shards[(key >> 64) as usize % SHARDS].lock();
                 if let Some(full) = shard.get_mut(&key) {
                     let (next, verdict) = self.rate.decide(*full, now);
@@ -156,8 +159,8 @@ impl Buckets {
     }
 }
 
-/// Forgets the keys whose buckets are full, which are as if never seen. When those are few, also the quarter that
-/// is nearest to it: forgetting these gives the least away.
+/// Removes keys with full buckets, which are equivalent to unknown keys. If there are too few, also removes the quarter
+/// that is closest to full, because this changes the limit least.
 fn make_room(shard: &mut Shard, now: u64) {
     shard.retain(|_, full| *full > now);
     if shard.len() > KEYS / 4 * 3 {
@@ -173,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_keys_has_a_bound() {
+    fn limits_the_number_of_keys() {
         let hourly = Rate::new(10, Duration::from_secs(3600), 10).unwrap();
         let buckets = Buckets::new(hourly);
         let drained = u128::from(u64::MAX);
@@ -188,7 +191,7 @@ mod tests {
         };
         let kept: usize = shards.iter().map(|s| s.lock().len()).sum();
         assert!(kept <= SHARDS * KEYS, "{kept}");
-        // Who has used up its burst is forgotten last.
+        // A key that has used up its burst is removed last.
         assert!(!buckets.take_at(drained, Duration::from_secs(1)).allowed());
     }
 }

@@ -1,6 +1,6 @@
-//! `rate-limit`: at most so many requests of a key in a window.
+//! `rate-limit`: limits the number of requests per key and time window.
 //!
-//! A plugin by its name, or a layer of any stack:
+//! It can be used as a plugin, or as a layer in any stack:
 //!
 //! ```
 //! use dgate_core::{Body, Error, Exchange, Key, Pipeline};
@@ -18,6 +18,7 @@
 //! ```
 
 pub mod gcra;
+mod lease;
 
 use bytes::Bytes;
 use dgate_core::key::Keys;
@@ -29,45 +30,44 @@ use dgate_core::{
 };
 use gcra::{Buckets, Rate, Verdict};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use lease::{Decision, Leases};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// Lets at most so many requests of a key through in a window, and refuses the others with 429 `rate_limited`.
+/// Limits the number of requests per time.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateLimitConfig {
-    /// Requests that a key has in a window. At most 1000000 a second.
+    /// Maximum number of requests per key in a window, at most 1000000 per second.
     pub limit: NonZeroU32,
-    /// The window. What was used comes back evenly over it, not all at its end. Default 1m.
+    /// Time window of `limit`. The quota refills continuously, not all at once. Default 1m.
     #[serde(default = "minute")]
     pub window: Duration,
-    /// Requests of a key that may come at once; left out, as many as `limit`.
+    /// Maximum number of requests at once. By default, `limit`.
     #[serde(default)]
     pub burst: Option<NonZeroU32>,
-    /// What is counted together: `client_ip` (of IPv6 the network of 64 bits), `consumer`, `header:NAME`, `route` or
-    /// `global`, which is all that passes here. Requests without the consumer or header count by their address.
-    /// Default `client_ip`.
+    /// Key of the limit: `client_ip` (IPv6: the /64 network), `consumer`, `header:NAME`, `route` or `global` (one limit
+    /// for all requests). Requests without the consumer or header are limited by address. Default `client_ip`.
     #[serde(default)]
     pub by: Key,
-    /// Who counts together: each `node` alone, or all of a `cluster`. A gateway without a cluster is one node.
-    /// Default `node`.
+    /// `node`: each gateway has its own count. `cluster`: all gateways of a cluster share one. Default `node`.
     #[serde(default)]
     pub scope: Scope,
-    /// The status of a refusal. Default 429.
+    /// Response status above the limit. Default 429.
     #[serde(default = "too_many")]
     #[schemars(range(min = 400, max = 599))]
     pub status: u16,
-    /// Sends `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset` too, for clients that know earlier
-    /// drafts. Default false.
+    /// Also sends `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`, for clients that use earlier drafts.
+    /// Default false.
     #[serde(default)]
     pub legacy_headers: bool,
 }
 
-/// Who counts together.
+/// Which gateways share a count.
 #[non_exhaustive]
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
@@ -91,7 +91,7 @@ fn too_many() -> u16 {
 }
 
 impl RateLimitConfig {
-    /// This many requests of a client address in a window.
+    /// Limits each client address to `limit` requests per window.
     pub fn new(limit: NonZeroU32, window: std::time::Duration) -> Self {
         Self {
             limit,
@@ -104,26 +104,26 @@ impl RateLimitConfig {
         }
     }
 
-    /// This many requests of a client address in a second; 0 is taken for 1.
+    /// Limits each client address to this number of requests per second. 0 counts as 1.
     pub fn per_second(limit: u32) -> Self {
         let limit = NonZeroU32::new(limit).unwrap_or(NonZeroU32::MIN);
         Self::new(limit, std::time::Duration::from_secs(1))
     }
 
-    /// Counts by this.
+    /// Sets the key by which requests are counted.
     pub fn by(mut self, key: Key) -> Self {
         self.by = key;
         self
     }
 
-    /// Lets this many come at once.
+    /// Sets how many requests may arrive at once.
     pub fn burst(mut self, burst: NonZeroU32) -> Self {
         self.burst = Some(burst);
         self
     }
 }
 
-/// The limit as a layer, and as the plugin `rate-limit`. Clones count together.
+/// The limit as a layer and as the plugin `rate-limit`. Clones share one limit.
 #[derive(Clone, Debug)]
 pub struct RateLimitLayer(Arc<Shared>);
 
@@ -131,6 +131,8 @@ pub struct RateLimitLayer(Arc<Shared>);
 struct Shared {
     keys: Keys,
     buckets: Buckets,
+    /// Set with `scope: cluster`.
+    leases: Option<Arc<Leases>>,
     status: StatusCode,
     policy: HeaderValue,
     limit: u32,
@@ -139,11 +141,15 @@ struct Shared {
 }
 
 impl RateLimitLayer {
-    /// A limit of which nothing is used.
+    /// Creates an unused limit.
     ///
     /// # Errors
-    /// More than 1000000 requests a second, an empty window, or a status that is none of a refusal.
+    /// More than 1,000,000 requests per second, an empty window, or a status that is not an error status.
     pub fn new(config: RateLimitConfig) -> Result<Self, FieldError> {
+        Self::at(config, &Setup::default())
+    }
+
+    fn at(config: RateLimitConfig, setup: &Setup) -> Result<Self, FieldError> {
         let limit = config.limit.get();
         let burst = config.burst.unwrap_or(config.limit).get();
         if config.window.is_zero() {
@@ -166,6 +172,8 @@ impl RateLimitLayer {
                 Key::Global => Buckets::one(rate),
                 _ => Buckets::new(rate),
             },
+            leases: (config.scope == Scope::Cluster)
+                .then(|| Arc::new(Leases::new(&config, rate, setup))),
             policy: policy(&config),
             keys: Keys::new(config.by),
             status,
@@ -181,8 +189,8 @@ impl Plugin for RateLimitLayer {
     const NAME: &'static str = "rate-limit";
     type Config = RateLimitConfig;
 
-    fn new(config: RateLimitConfig, _: &Setup) -> Result<Self, BoxError> {
-        Ok(Self::new(config)?)
+    fn new(config: RateLimitConfig, setup: &Setup) -> Result<Self, BoxError> {
+        Ok(Self::at(config, setup)?)
     }
 
     fn layer(&self) -> Option<PipelineLayer> {
@@ -200,6 +208,7 @@ impl<S: Inner> Layer<S> for RateLimitLayer {
     }
 }
 
+#[derive(Clone)]
 struct RateLimit {
     inner: Pipeline,
     shared: Arc<Shared>,
@@ -211,8 +220,37 @@ impl Answer for RateLimit {
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let key = self.shared.keys.of(&ctx, req.headers());
-        let verdict = self.shared.buckets.take(key);
+        let Some(leases) = self.shared.leases.as_ref().filter(|l| l.in_cluster()) else {
+            return self.follow(self.count_here(&ctx, &req), ctx, req);
+        };
+        match leases.take(self.shared.keys.shared(&leases.name, &ctx, req.headers())) {
+            Decision::Now(verdict) => self.follow(verdict, ctx, req),
+            Decision::Later(verdict) => {
+                let this = self.clone();
+                Box::pin(async move {
+                    let verdict = verdict.await;
+                    let verdict = verdict.unwrap_or_else(|_| this.count_here(&ctx, &req));
+                    this.follow(verdict, ctx, req).await
+                })
+            }
+        }
+    }
+}
+
+impl RateLimit {
+    fn count_here(&self, ctx: &Exchange, req: &Request) -> Verdict {
+        self.shared
+            .buckets
+            .take(self.shared.keys.of(ctx, req.headers()))
+    }
+
+    /// Rejects the request or passes it on.
+    fn follow(
+        &self,
+        verdict: Verdict,
+        ctx: Exchange,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
         if !verdict.allowed() {
             let error = self.shared.refusal(verdict);
             return Box::pin(std::future::ready(Err(error.into())));
@@ -250,7 +288,8 @@ impl Shared {
         error
     }
 
-    /// The headers of draft-ietf-httpapi-ratelimit-headers. They are lists: limits further out add their own.
+    /// Adds the headers of draft-ietf-httpapi-ratelimit-headers. They are lists, so limits further out can add their
+    /// own values.
     fn tell(&self, verdict: Verdict, mut header: impl FnMut(HeaderName, HeaderValue)) {
         const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
         const STATE: HeaderName = HeaderName::from_static("ratelimit");
@@ -270,7 +309,7 @@ impl Shared {
     }
 }
 
-/// The value of `RateLimit-Policy`; a window that is no whole number of seconds cannot be said there.
+/// The value of `RateLimit-Policy`. A window that is not a whole number of seconds cannot be expressed there.
 fn policy(config: &RateLimitConfig) -> HeaderValue {
     let (word, quota) = (config.by.word(), config.limit);
     let window = match (config.window.as_secs(), config.window.subsec_nanos()) {
@@ -281,7 +320,7 @@ fn policy(config: &RateLimitConfig) -> HeaderValue {
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }
 
-/// The value of `RateLimit`. Each answer pays for it, and `format!` takes five times as long.
+/// The value of `RateLimit`. Each response needs it, and `format!` takes five times as long.
 fn state(word: &str, remaining: u64, full: u64) -> HeaderValue {
     let mut digits = itoa::Buffer::new();
     let mut text = Vec::with_capacity(64);
@@ -295,7 +334,7 @@ fn state(word: &str, remaining: u64, full: u64) -> HeaderValue {
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }
 
-/// Whole seconds, rounded up: who waits that long has waited long enough.
+/// Rounds up to whole seconds, so that a client that waits for this time passes.
 fn seconds(span: std::time::Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
 }

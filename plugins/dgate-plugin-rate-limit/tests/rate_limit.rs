@@ -1,4 +1,4 @@
-//! `rate-limit` through the public API: as a layer of a pipeline with paused time, and as an entry of a registry.
+//! Tests of `rate-limit` through the public API: as a layer with paused time, and as an entry of a registry.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -17,7 +17,7 @@ fn limited(config: Value) -> Pipeline {
     Pipeline::new(layer.layer(Pipeline::handler(|_: Exchange| async { "ok" })))
 }
 
-/// One request of a client, perhaps of a consumer, with an `x-key`.
+/// Sends a request of a client, optionally with a consumer and an `x-key`.
 async fn send(
     stack: &Pipeline,
     ip: &str,
@@ -54,7 +54,7 @@ fn header<'e>(error: &'e Error, name: &str) -> &'e str {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lets_a_windows_worth_through_at_once_and_then_one_interval_after_another() {
+async fn allows_a_burst_and_then_one_request_per_interval() {
     let stack = limited(json!({"limit": 3, "window": "3s"}));
     for _ in 0..3 {
         assert!(from(&stack, "10.0.0.1").await.is_ok());
@@ -72,7 +72,7 @@ async fn lets_a_windows_worth_through_at_once_and_then_one_interval_after_anothe
 }
 
 #[tokio::test(start_paused = true)]
-async fn says_what_is_left() {
+async fn reports_the_remaining_requests() {
     let stack = limited(json!({"limit": 2, "window": "1m", "legacy_headers": true}));
     let answer = from(&stack, "10.0.0.1").await.unwrap();
     let header = |name: &str| answer.headers()[name].to_str().unwrap();
@@ -87,7 +87,7 @@ async fn says_what_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_may_be_smaller_and_larger_than_the_limit() {
+async fn burst_may_be_smaller_or_larger_than_the_limit() {
     for (burst, at_once) in [(1, 1), (20, 20)] {
         let stack = limited(json!({"limit": 5, "window": "1s", "burst": burst}));
         let mut admitted = 0;
@@ -99,7 +99,7 @@ async fn a_burst_may_be_smaller_and_larger_than_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn counts_each_key_alone() {
+async fn counts_keys_separately() {
     let one = json!({"limit": 1});
     let with = |by: &str| {
         let mut config = one.clone();
@@ -115,7 +115,7 @@ async fn counts_each_key_alone() {
     assert!(send(&stack, "10.0.0.1", None, "a").await.is_ok());
     assert!(send(&stack, "10.0.0.1", None, "b").await.is_ok());
     assert!(send(&stack, "10.0.0.2", None, "a").await.is_err());
-    // Without the header by address, which is no key of its own choice.
+    // Without the header, requests are counted by address, so a client cannot choose its own key.
     assert!(from(&stack, "10.0.0.3").await.is_ok());
     assert!(from(&stack, "10.0.0.3").await.is_err());
 
@@ -130,14 +130,15 @@ async fn counts_each_key_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refuses_with_the_status_that_the_config_names() {
+async fn rejects_with_the_configured_status() {
     let stack = limited(json!({"limit": 1, "status": 503}));
     assert!(from(&stack, "10.0.0.1").await.is_ok());
     let refused = from(&stack, "10.0.0.1").await.unwrap_err();
     assert_eq!(refused.status(), 503);
 }
 
-/// Sixteen threads on one clock, which goes on by what a request takes: so the test is as exact on a busy machine.
+/// Sixteen threads share one clock, which advances with each request. The test is therefore accurate on a busy machine
+/// too.
 fn admitted_by_sixteen_threads(buckets: &Buckets, key: impl Fn(u64) -> u128 + Sync) -> (u64, f64) {
     const REQUESTS: u64 = 400_000;
     const STEP: u64 = 2_500; // nanoseconds: 400,000 requests a second
@@ -159,7 +160,7 @@ fn admitted_by_sixteen_threads(buckets: &Buckets, key: impl Fn(u64) -> u128 + Sy
 }
 
 #[test]
-fn is_exact_within_two_percent_under_sixteen_threads() {
+fn is_accurate_with_sixteen_threads() {
     let rate = Rate::new(10_000, Duration::from_secs(1), 100).unwrap();
     for buckets in [Buckets::one(rate), Buckets::new(rate)] {
         let (admitted, elapsed) = admitted_by_sixteen_threads(&buckets, |_| 7);
@@ -170,12 +171,12 @@ fn is_exact_within_two_percent_under_sixteen_threads() {
 }
 
 #[test]
-fn keys_of_several_threads_have_their_own_rates() {
+fn keys_have_separate_rates_across_threads() {
     let rate = Rate::new(1_000, Duration::from_secs(1), 10).unwrap();
     let key = |thread: u64| u128::from(thread) << 64 | u128::from(thread);
     let (admitted, elapsed) = admitted_by_sixteen_threads(&Buckets::new(rate), key);
     let most = 16.0 * (10.0 + 1_000.0 * elapsed);
-    // A thread that stalls loses what it did not take, so below there is only a loose bound.
+    // A delayed thread misses some requests, so the lower bound is tolerant.
     assert!(
         admitted as f64 <= most * 1.02 && admitted >= 160,
         "{admitted} of {most}"
@@ -183,7 +184,7 @@ fn keys_of_several_threads_have_their_own_rates() {
 }
 
 #[test]
-fn says_which_field_is_wrong() {
+fn reports_the_invalid_field() {
     let pointer = |config: Value| {
         let mut registry = Registry::default();
         registry.add::<RateLimitLayer>();
@@ -205,7 +206,7 @@ fn says_which_field_is_wrong() {
         pointer(json!({"limit": 5, "status": 200})).unwrap(),
         "/status"
     );
-    // What serde refuses is found by the schema first, in a gateway.
+    // In a gateway, the schema detects these errors before serde.
     assert_eq!(pointer(json!({"limit": 0})), None);
     assert_eq!(pointer(json!({"limit": 5, "by": "ip"})), None);
     assert_eq!(pointer(json!({"limit": 5, "bursts": 3})), None);

@@ -1,4 +1,4 @@
-//! `redirect`: answers with a redirection.
+//! `redirect`: responds with a redirect.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Setup};
@@ -21,16 +21,16 @@ use http::{HeaderValue, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Answers with a redirection (RFC 9110 §15.4); nothing further in sees the request.
+/// Redirects requests to another URL.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RedirectConfig {
-    /// Where to: a URL, or a path on the same host.
+    /// Target: a URL, or a path on the same host.
     #[schemars(length(min = 1))]
     pub location: String,
-    /// `301` and `308` for good, `302`, `303` and `307` for now; after `307` and `308` the method stays what it was.
-    /// Default 302.
+    /// Response status. `301` and `308` are permanent, the others temporary. `307` and `308` keep the method. Default
+    /// 302.
     #[serde(default = "found")]
     #[schemars(extend("enum" = [301, 302, 303, 307, 308]))]
     pub status: u16,
@@ -41,7 +41,7 @@ fn found() -> u16 {
 }
 
 impl RedirectConfig {
-    /// A redirection for now.
+    /// A temporary redirect (302).
     pub fn new(location: impl Into<String>) -> Self {
         Self {
             location: location.into(),
@@ -64,11 +64,12 @@ impl Plugin for Redirect {
 
     fn new(config: RedirectConfig, _: &Setup) -> Result<Self, BoxError> {
         let text = &config.location;
-        // A URI is visible ASCII; what else there is has to be percent-encoded by who writes it.
+        // URIs consist of visible ASCII characters. Other characters must be percent-encoded in the configuration.
         let valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let location = HeaderValue::from_str(text).ok().filter(|_| valid);
         let location = location.ok_or_else(|| {
-            let text = format!("`{text}` is no URL: write it percent-encoded, without spaces");
+            let text =
+                format!("invalid URL `{text}`: percent-encode all characters except visible ASCII");
             FieldError::new("/location", text)
         })?;
         if !matches!(config.status, 301..=303 | 307 | 308) {
@@ -79,12 +80,12 @@ impl Plugin for Redirect {
         Ok(Self { location, status })
     }
 
-    /// Answers where it is listed, before plugins listed later.
+    /// Responds at its position in the list, before plugins that are listed later.
     async fn request_modifier(&self, _ctx: &Exchange, _req: Request) -> Flow<Request> {
         Err(Interrupt::reply(self.answer()))
     }
 
-    /// The same; that it is here lets a route have no service.
+    /// Returns the same response. With this hook, a route needs no service.
     async fn request_handler(&self, _ctx: &Exchange, _req: Request) -> Flow<Response> {
         Ok(self.answer())
     }

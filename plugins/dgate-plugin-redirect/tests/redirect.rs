@@ -1,4 +1,4 @@
-//! `redirect` in a pipeline.
+//! Tests of `redirect` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -20,7 +20,7 @@ fn plug(config: Value) -> Result<Plugged, BoxError> {
 }
 
 #[tokio::test]
-async fn answers_without_the_service() {
+async fn responds_without_the_service() {
     for (config, status) in [
         (
             json!({"location": "https://new.test/there?a=1#b", "status": 308}),
@@ -29,7 +29,7 @@ async fn answers_without_the_service() {
         (json!({"location": "https://new.test/there?a=1#b"}), 302),
     ] {
         let plugged = plug(config).unwrap();
-        // So a route needs no service.
+        // With this hook, a route needs no service.
         assert!(plugged.hooks.points().contains(HookSet::REQUEST_HANDLER));
         let never = service_fn(|_: Request| async {
             panic!("it must not be called") as Result<Response, BoxError>
@@ -44,7 +44,7 @@ async fn answers_without_the_service() {
 }
 
 #[test]
-fn says_which_field_is_wrong() {
+fn reports_the_invalid_field() {
     for (config, pointer) in [
         (json!({"location": ""}), "/location"),
         (json!({"location": "https://a b"}), "/location"),

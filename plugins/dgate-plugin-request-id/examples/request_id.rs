@@ -1,4 +1,4 @@
-//! The plugin without a gateway: one layer of a stack that axum serves.
+//! The plugin without a gateway: a layer in a stack that axum serves.
 //!
 //! ```text
 //! cargo run -p dgate-plugin-request-id --example request_id
@@ -20,7 +20,7 @@ async fn main() -> Result<(), BoxError> {
         .service(Pipeline::handler(async |ctx: Exchange| {
             format!("exchange {}\n", ctx.id())
         }));
-    // Outermost the trace layer: it makes the id, and turns errors into answers, as axum requires.
+    // The trace layer is outermost. It creates the id and turns errors into responses, as axum requires.
     let app = axum::Router::new().fallback_service(tower_layer::Layer::layer(&trace(), stack));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
     println!("try: curl -i http://127.0.0.1:8080/");

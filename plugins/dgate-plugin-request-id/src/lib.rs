@@ -1,7 +1,7 @@
-//! `request-id`: the request id under a header of one's choice, echoed to the client.
+//! `request-id`: sends the request id in a header of your choice.
 //!
-//! The gateway gives every request an `X-Request-Id` already. This plugin sends it under another name too,
-//! answers with it, and can refuse to take one over from clients.
+//! The gateway always adds an `X-Request-Id`. This plugin also sends the id under another name to the upstream and back
+//! to the client, and can ignore ids from clients.
 //!
 //! ```yaml
 //! plugins:
@@ -15,16 +15,16 @@ use http::{HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Sends the request id to the upstream under a header of one's choice, and answers with it.
+/// Sends the request id in a header, to the upstream and to the client.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RequestIdConfig {
-    /// The header that carries the id. Default `X-Request-Id`.
+    /// Name of the header. Default `X-Request-Id`.
     pub header_name: String,
-    /// Keeps what the client sent under this name; otherwise it gets a new id. Default true.
+    /// Keeps an id that the client sent in this header. If it is off, the id is replaced. Default true.
     pub trust_incoming: bool,
-    /// Answers with the header. Default true.
+    /// Sends the header to the client too. Default true.
     pub echo: bool,
 }
 
@@ -45,7 +45,7 @@ pub struct RequestId {
     echo: bool,
 }
 
-/// Ids for the answer that are not that of the exchange, by their headers.
+/// The ids for the response that differ from the id of the exchange, with their headers.
 #[derive(Clone, Default)]
 struct Ids(Vec<(HeaderName, HeaderValue)>);
 
@@ -58,7 +58,7 @@ impl Plugin for RequestId {
         let name = config
             .header_name
             .parse()
-            .map_err(|_| format!("header_name: `{}` is no header name", config.header_name))?;
+            .map_err(|_| format!("header_name: invalid header name `{}`", config.header_name))?;
         Ok(Self {
             name,
             trust: config.trust_incoming,
@@ -70,7 +70,7 @@ impl Plugin for RequestId {
         let id = match req.headers().get(&self.name) {
             Some(known) if self.trust && known == ctx.id_value() => return Ok(Guard::Passed),
             Some(known) if self.trust => known.clone(),
-            // Without trust the gateway's id may itself be what the client sent.
+            // Without trust, the gateway's id is not sufficient, because it may come from the client.
             Some(_) => random_id(),
             None => {
                 let id = ctx.id_value().clone();

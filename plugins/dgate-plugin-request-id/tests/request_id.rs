@@ -1,4 +1,4 @@
-//! `request-id` through the public API: as a layer of a pipeline, and as an entry of a registry.
+//! Tests of `request-id` through the public API: as a layer, and as an entry of a registry.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -11,8 +11,8 @@ use http::HeaderValue;
 use serde_json::json;
 use tower::ServiceExt;
 
-/// Sends a request with the headers given through the plugin. The answer's `seen` header is what the
-/// upstream got under `name`; its other headers are those of the plugin.
+/// Sends a request with these headers through the plugin. The response header `seen` contains the value of `name` that
+/// the upstream got. The other response headers come from the plugin.
 async fn send(config: serde_json::Value, name: &'static str, headers: &[(&str, &str)]) -> Response {
     let config: RequestIdConfig = serde_json::from_value(config).unwrap();
     let plugin = RequestId::new(config, &Setup::default()).unwrap();
@@ -37,21 +37,21 @@ async fn send(config: serde_json::Value, name: &'static str, headers: &[(&str, &
 }
 
 #[tokio::test]
-async fn passes_the_id_of_the_exchange_on_and_answers_with_it() {
+async fn sends_the_id_to_the_upstream_and_the_client() {
     let response = send(json!({}), "x-request-id", &[]).await;
     assert_eq!(response.headers()["seen"], "exchange-1");
     assert_eq!(response.headers()["x-request-id"], "exchange-1");
 }
 
 #[tokio::test]
-async fn keeps_what_the_client_sent() {
+async fn keeps_ids_of_clients() {
     let response = send(json!({}), "x-request-id", &[("x-request-id", "theirs")]).await;
     assert_eq!(response.headers()["seen"], "theirs");
     assert_eq!(response.headers()["x-request-id"], "theirs");
 }
 
 #[tokio::test]
-async fn uses_the_header_that_the_config_names() {
+async fn uses_the_configured_header() {
     let config = json!({"header_name": "X-Correlation-Id"});
     let response = send(config, "x-correlation-id", &[("x-request-id", "other")]).await;
     assert_eq!(response.headers()["x-correlation-id"], "exchange-1");
@@ -59,7 +59,7 @@ async fn uses_the_header_that_the_config_names() {
 }
 
 #[tokio::test]
-async fn makes_a_new_id_when_the_clients_is_not_trusted() {
+async fn replaces_untrusted_ids() {
     let config = json!({"trust_incoming": false});
     let response = send(config, "x-request-id", &[("x-request-id", "theirs")]).await;
     let seen = response.headers()["seen"].clone();
@@ -68,14 +68,14 @@ async fn makes_a_new_id_when_the_clients_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn is_silent_towards_the_client_without_echo() {
+async fn sends_no_id_to_the_client_without_echo() {
     let response = send(json!({"echo": false}), "x-request-id", &[]).await;
     assert_eq!(response.headers()["seen"], "exchange-1");
     assert!(!response.headers().contains_key("x-request-id"));
 }
 
 #[test]
-fn refuses_a_header_name_that_is_none() {
+fn rejects_invalid_header_names() {
     let mut registry = Registry::default();
     registry.add::<RequestId>();
     let entry = registry.get("request-id").unwrap();
@@ -84,7 +84,7 @@ fn refuses_a_header_name_that_is_none() {
 }
 
 #[test]
-fn refuses_unknown_fields() {
+fn rejects_unknown_fields() {
     let mut registry = Registry::default();
     registry.add::<RequestId>();
     let entry = registry.get("request-id").unwrap();

@@ -1,4 +1,4 @@
-//! `request-size-limit`: request bodies have at most so many bytes.
+//! `request-size-limit`: limits the size of request bodies.
 //!
 //! ```
 //! use dgate_core::{Body, Error, Exchange, ModuleLayer, Pipeline, units::Size};
@@ -23,21 +23,20 @@ use http_body::Body as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Refuses request bodies above a size with 413 `body_too_large`.
+/// Limits the size of request bodies.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestSizeLimitConfig {
-    /// The most bytes that a body may have.
+    /// Maximum size of a request body; above it 413 `body_too_large`.
     pub max_body_bytes: Size,
-    /// Refuses a body whose length is not declared in `Content-Length` with 411 `length_required`, before any of it
-    /// is read. Default false.
+    /// Rejects a body without `Content-Length` with 411 `length_required`, before it is read. Default false.
     #[serde(default)]
     pub require_content_length: bool,
 }
 
 impl RequestSizeLimitConfig {
-    /// At most this many bytes, declared or not.
+    /// Sets the limit in bytes, for bodies with and without a declared length.
     pub fn new(max_body_bytes: Size) -> Self {
         Self {
             max_body_bytes,
@@ -51,7 +50,7 @@ impl RequestSizeLimitConfig {
 pub struct RequestSizeLimit(RequestSizeLimitConfig);
 
 impl RequestSizeLimit {
-    /// A plugin with this limit.
+    /// Creates the plugin.
     pub fn new(config: RequestSizeLimitConfig) -> Self {
         Self(config)
     }
@@ -73,7 +72,8 @@ impl Plugin for RequestSizeLimit {
         {
             return Err(Error::new(ErrorKind::LengthRequired).into());
         }
-        body_limit::apply(req, self.0.max_body_bytes.bytes())?;
+        let field = "`max_body_bytes` of the plugin `request-size-limit`";
+        body_limit::apply_named(req, self.0.max_body_bytes.bytes(), field)?;
         Ok(Guard::Passed)
     }
 }

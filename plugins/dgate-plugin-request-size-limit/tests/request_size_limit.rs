@@ -1,4 +1,4 @@
-//! `request-size-limit` in a pipeline: what it refuses before the body is read, and what while it is.
+//! Tests of `request-size-limit` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tower::{Layer, ServiceExt, service_fn};
 
-/// Sends a body through the plugin; what the service inside read of it, and whether it was called.
+/// Sends a body through the plugin. Returns the number of bytes that the service has read, and whether it was called.
 async fn send(config: Value, request: Request) -> (Result<usize, Error>, bool) {
     let mut registry = Registry::default();
     registry.add::<RequestSizeLimit>();
@@ -44,7 +44,7 @@ fn streamed(pieces: &'static [&'static str]) -> Request {
 }
 
 #[tokio::test]
-async fn lets_through_what_is_as_large_as_the_limit() {
+async fn passes_bodies_up_to_the_limit() {
     let (read, _) = send(json!({"max_body_bytes": "1KiB"}), declared(1024)).await;
     assert_eq!(read.unwrap(), 1024);
     let (read, _) = send(json!({"max_body_bytes": 4}), streamed(&["ab", "cd"])).await;
@@ -52,7 +52,7 @@ async fn lets_through_what_is_as_large_as_the_limit() {
 }
 
 #[tokio::test]
-async fn refuses_a_declared_body_before_anyone_sees_it() {
+async fn rejects_a_large_declared_body_before_the_service() {
     let (read, called) = send(json!({"max_body_bytes": "1KiB"}), declared(1025)).await;
     let error = read.unwrap_err();
     assert_eq!(
@@ -63,14 +63,14 @@ async fn refuses_a_declared_body_before_anyone_sees_it() {
 }
 
 #[tokio::test]
-async fn fails_an_undeclared_body_when_it_grows_past_the_limit() {
+async fn aborts_an_undeclared_body_above_the_limit() {
     let (read, called) = send(json!({"max_body_bytes": 3}), streamed(&["ab", "cd"])).await;
     assert_eq!(read.unwrap_err().status(), 413);
     assert!(called);
 }
 
 #[tokio::test]
-async fn asks_for_a_declared_length_when_it_is_told_to() {
+async fn can_require_a_declared_length() {
     let config = json!({"max_body_bytes": 100, "require_content_length": true});
     let (read, called) = send(config.clone(), streamed(&["ab"])).await;
     let error = read.unwrap_err();
@@ -79,7 +79,7 @@ async fn asks_for_a_declared_length_when_it_is_told_to() {
         (411, "length_required")
     );
     assert!(!called);
-    // A request without a body declares nothing.
+    // A request without a body has no declared length.
     let (read, _) = send(config.clone(), Request::new(Body::empty())).await;
     assert_eq!(read.unwrap(), 0);
     let (read, _) = send(config, declared(10)).await;
@@ -87,7 +87,7 @@ async fn asks_for_a_declared_length_when_it_is_told_to() {
 }
 
 #[test]
-fn refuses_what_is_no_configuration() {
+fn rejects_invalid_configurations() {
     let mut registry = Registry::default();
     registry.add::<RequestSizeLimit>();
     let entry = registry.get("request-size-limit").unwrap();

@@ -1,7 +1,7 @@
-//! `request-timeout`: the head of the response is there in time.
+//! `request-timeout`: limits the time until the response head.
 //!
-//! It is [`TimeoutLayer`] of `dgate-core` under a name. tower-http's timeout answers by itself, so that no error
-//! handler would see it.
+//! It provides [`TimeoutLayer`] of `dgate-core` as a plugin. tower-http's timeout would respond itself, so error
+//! handlers would not see the timeout.
 //!
 //! ```
 //! use dgate_core::{Body, Error, Pipeline, Request, Response};
@@ -27,18 +27,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tower_layer::Layer;
 
-/// Fails with 504 `upstream_timeout` when the head of the response is not there in time.
+/// Limits the time until the response begins.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestTimeoutConfig {
-    /// From the moment the request comes to this plugin to the head of its response, with all that is between: plugins
-    /// listed later, modules, queues, every attempt at the upstream. A body that streams is never cut.
+    /// Maximum time until the response head, including later plugins, modules, queues and retries. The response body is
+    /// not limited.
     pub timeout: Duration,
 }
 
 impl RequestTimeoutConfig {
-    /// At most this long.
+    /// Sets the time limit.
     pub fn new(timeout: std::time::Duration) -> Self {
         Self {
             timeout: timeout.into(),
@@ -51,10 +51,10 @@ impl RequestTimeoutConfig {
 pub struct RequestTimeoutLayer(TimeoutLayer);
 
 impl RequestTimeoutLayer {
-    /// A layer with this time limit.
+    /// Creates a layer with this time limit.
     ///
     /// # Errors
-    /// A limit of no time, which no request could keep.
+    /// The time limit is zero.
     pub fn new(config: RequestTimeoutConfig) -> Result<Self, FieldError> {
         if config.timeout.is_zero() {
             return Err(FieldError::new(

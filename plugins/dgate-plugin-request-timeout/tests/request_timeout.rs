@@ -1,4 +1,4 @@
-//! `request-timeout` with paused time: what it cuts and what it leaves alone.
+//! Tests of `request-timeout` with paused time.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -17,7 +17,7 @@ fn plug(config: Value) -> Result<dgate_core::plugin::Plugged, BoxError> {
     entry.plug(config, &Setup::default())
 }
 
-/// A service that takes `head` to its head, and then `body` to each of two pieces.
+/// A service that takes `head` until the response head, and `body` for each of two chunks.
 fn slow(head: Duration, body: Duration) -> Pipeline {
     Pipeline::new(service_fn(move |_: Request| async move {
         sleep(head).await;
@@ -40,7 +40,7 @@ async fn send(timeout: &str, inner: Pipeline) -> Result<Response, Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fails_when_the_head_is_late() {
+async fn fails_if_the_response_head_is_late() {
     let begun = Instant::now();
     let answer = send("200ms", slow(Duration::from_secs(5), Duration::ZERO)).await;
     let error = answer.unwrap_err();
@@ -52,7 +52,7 @@ async fn fails_when_the_head_is_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn never_cuts_a_stream() {
+async fn does_not_interrupt_bodies() {
     let answer = send(
         "200ms",
         slow(Duration::from_millis(100), Duration::from_secs(60)),
@@ -63,7 +63,7 @@ async fn never_cuts_a_stream() {
 }
 
 #[test]
-fn says_what_is_wrong() {
+fn reports_configuration_errors() {
     let error = plug(json!({"timeout": "0s"})).err().unwrap();
     assert_eq!(
         error.downcast_ref::<FieldError>().unwrap().pointer(),

@@ -1,4 +1,4 @@
-//! `request-transform`: headers, query and JSON body of requests, changed by operations.
+//! `request-transform`: changes the headers, query and JSON body of requests.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Response, Setup};
@@ -23,7 +23,11 @@
 
 mod query;
 
-use dgate_core::transform::{HeaderOperations, JsonOperations, Operations, Rewritten, rewrite};
+use dgate_core::body::patient;
+use dgate_core::layer::body_limit;
+use dgate_core::transform::{
+    HeaderOperations, JsonOperations, Operations, Rewritten, is_json, rewrite,
+};
 use dgate_core::units::Size;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Flow, Plugin, Request, Setup, plugin};
 use http::Uri;
@@ -33,24 +37,27 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// Changes headers, query and JSON body of requests by five operations, in the order remove, rename, replace, add,
-/// append.
+/// The time limit for each frame of a body in a stack without a route.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Changes the headers, the query string and the JSON body of requests.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RequestTransformConfig {
-    /// Takes away.
+    /// Fields to delete.
     pub remove: Removals,
-    /// Gives another name, in place of what had that name.
+    /// New names for fields. A field that has the new name already is replaced.
     pub rename: Renames,
-    /// Gives another value to what is there.
+    /// New values for existing fields.
     pub replace: Values,
-    /// Adds what is not there.
+    /// Fields to add if they do not exist.
     pub add: Values,
-    /// Adds one more value, whether one is there or not.
+    /// Values to add, also to existing fields.
     pub append: Values,
-    /// The largest body that is read for operations on JSON; above it 413 `body_too_large`. Default 1MiB.
+    /// Maximum size of a JSON body that is changed; above it 413 `body_too_large`. Default 1MiB.
     pub max_body: Size,
 }
 
@@ -67,7 +74,7 @@ impl Default for RequestTransformConfig {
     }
 }
 
-/// What is taken away.
+/// Fields to delete.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -77,11 +84,11 @@ pub struct Removals {
     pub headers: Vec<String>,
     /// Names of query parameters.
     pub query: Vec<String>,
-    /// Pointers to fields of the body: `/user/password`.
+    /// JSON Pointers to fields of the body, such as `/user/password`.
     pub json: Vec<String>,
 }
 
-/// New names, by the old one.
+/// New names by old name.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -91,7 +98,7 @@ pub struct Renames {
     pub headers: BTreeMap<String, String>,
     /// Names of query parameters.
     pub query: BTreeMap<String, String>,
-    /// Pointers to fields of the body: where it is, to where it goes.
+    /// JSON Pointers to fields of the body: the old place and the new one.
     pub json: BTreeMap<String, String>,
 }
 
@@ -101,11 +108,11 @@ pub struct Renames {
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
 pub struct Values {
-    /// Of headers.
+    /// Headers.
     pub headers: BTreeMap<String, String>,
-    /// Of query parameters.
+    /// Query parameters.
     pub query: BTreeMap<String, String>,
-    /// Of fields of the body, by pointer: anything that JSON can say.
+    /// Fields of the body, by JSON Pointer, with any JSON value.
     pub json: BTreeMap<String, Value>,
 }
 
@@ -157,9 +164,15 @@ impl Plugin for RequestTransform {
         })
     }
 
-    async fn request_modifier(&self, _ctx: &Exchange, req: Request) -> Flow<Request> {
-        let (mut head, body) = req.into_parts();
-        // The body first: its headers say what it was before anyone changed them.
+    async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
+        let (mut head, mut body) = req.into_parts();
+        if !self.json.is_empty() && is_json(&head.headers) {
+            let limit = ctx
+                .route()
+                .map_or(Some(PATIENCE), |route| route.body_timeout);
+            body = patient(body_limit::buffered(ctx, body)?, limit);
+        }
+        // The body first, because its headers may be changed later.
         let rewritten = rewrite(
             &self.json,
             &mut head.headers,
@@ -186,7 +199,7 @@ impl RequestTransform {
             "" => uri.path().to_owned(),
             query => format!("{}?{query}", uri.path()),
         };
-        // A target that came in is valid, and what is added is encoded: only its length can be wrong.
+        // The original target is valid, and additions are encoded, so only the length can be invalid.
         let too_long = |cause: BoxError| Error::new(ErrorKind::UriTooLong).with_cause(cause);
         let target: PathAndQuery = target
             .try_into()

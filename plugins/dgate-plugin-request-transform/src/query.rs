@@ -1,10 +1,10 @@
-//! Operations on the query of a request target. Pairs that no operation names stay byte for byte.
+//! Operations on the query of a request target. Other parameters stay unchanged.
 
 use dgate_core::FieldError;
 use dgate_core::transform::{Operations, entry_error};
 use form_urlencoded::{byte_serialize, parse};
 
-/// Operations on a query, ready: names as they read, values as they are written.
+/// Validated operations on a query, with decoded names and encoded values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueryOperations {
     remove: Vec<String>,
@@ -56,7 +56,7 @@ impl QueryOperations {
             && self.append.is_empty()
     }
 
-    /// The query after all operations; empty when nothing is left of it.
+    /// Applies all operations to a query. The result is empty if no parameter is left.
     pub(crate) fn apply(&self, query: &str) -> String {
         let mut pairs: Vec<Pair> = query
             .split('&')
@@ -99,7 +99,7 @@ fn encoded(text: &str) -> String {
     byte_serialize(text.as_bytes()).collect()
 }
 
-/// One `name=value`, as it is written, and its name as it reads.
+/// A `name=value` pair as written, and its decoded name.
 struct Pair {
     name: String,
     raw: String,

@@ -1,4 +1,4 @@
-//! `request-transform` in a pipeline: what the service behind it gets.
+//! Tests of `request-transform` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -13,7 +13,7 @@ use tower::{ServiceExt, service_fn};
 
 type Seen = http::Request<String>;
 
-/// The request that comes out behind the plugin.
+/// Returns the request after the plugin.
 async fn send(config: Value, request: Request) -> Result<Seen, Error> {
     let mut registry = Registry::default();
     registry.add::<RequestTransform>();
@@ -156,7 +156,7 @@ async fn json_bodies() {
 }
 
 #[tokio::test]
-async fn other_bodies_pass_as_they_are() {
+async fn passes_other_bodies_unchanged() {
     let config = json!({"remove": {"json": ["/a"]}});
     let seen = send(config.clone(), post("text/plain", r#"{"a":1}"#))
         .await
@@ -169,7 +169,7 @@ async fn other_bodies_pass_as_they_are() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_transformed_is_refused() {
+async fn rejects_bodies_that_cannot_be_transformed() {
     let config = json!({"remove": {"json": ["/a"]}, "max_body": 10});
     let status = async |request| {
         send(config.clone(), request)
@@ -195,7 +195,7 @@ async fn what_cannot_be_transformed_is_refused() {
 }
 
 #[test]
-fn says_which_entry_is_wrong() {
+fn reports_the_invalid_entry() {
     let mut registry = Registry::default();
     registry.add::<RequestTransform>();
     let entry = registry.get("request-transform").unwrap();
@@ -228,4 +228,25 @@ fn says_which_entry_is_wrong() {
     }
     error(json!({"remove": {"headers": "x"}}));
     error(json!({"remove": {"cookies": []}}));
+}
+
+#[tokio::test]
+async fn ignores_a_byte_order_mark() {
+    let config = json!({"remove": {"json": ["/secret"]}});
+    let marked = post("application/json", "\u{feff}{\"secret\":1,\"a\":2}");
+    assert_eq!(send(config, marked).await.unwrap().body(), r#"{"a":2}"#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn aborts_stalled_uploads() {
+    let piece = futures_util::stream::iter([Ok::<_, std::io::Error>("{")]);
+    let stalls = futures_util::StreamExt::chain(piece, futures_util::stream::pending());
+    let request = http::Request::post("/").header("content-type", "application/json");
+    let request = request.body(Body::from_stream(stalls)).unwrap();
+    let config = json!({"remove": {"json": ["/debug"]}});
+    let error = send(config, request).await.unwrap_err();
+    assert_eq!(
+        (error.status().as_u16(), error.code()),
+        (408, "request_timeout")
+    );
 }

@@ -1,4 +1,4 @@
-//! `response-transform`: headers and JSON body of responses, changed by operations.
+//! `response-transform`: changes the headers and JSON body of responses.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Setup};
@@ -21,29 +21,29 @@ use dgate_core::transform::{
 };
 use dgate_core::units::Size;
 use dgate_core::{BoxError, ErrorKind, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Changes headers and JSON body of responses by five operations, in the order remove, rename, replace, add, append.
+/// Changes the headers and the JSON body of responses.
 #[non_exhaustive]
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ResponseTransformConfig {
-    /// Takes away.
+    /// Fields to delete.
     pub remove: Removals,
-    /// Gives another name, in place of what had that name.
+    /// New names for fields. A field that has the new name already is replaced.
     pub rename: Renames,
-    /// Gives another value to what is there.
+    /// New values for existing fields.
     pub replace: Values,
-    /// Adds what is not there.
+    /// Fields to add if they do not exist.
     pub add: Values,
-    /// Adds one more value, whether one is there or not.
+    /// Values to add, also to existing fields.
     pub append: Values,
-    /// The largest body that is read for operations on JSON; above it 502 `upstream_protocol`. Default 1MiB.
+    /// Maximum size of a JSON body that is changed; above it 502 `upstream_protocol`. Default 1MiB.
     pub max_body: Size,
 }
 
@@ -60,7 +60,7 @@ impl Default for ResponseTransformConfig {
     }
 }
 
-/// What is taken away.
+/// Fields to delete.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -68,11 +68,11 @@ impl Default for ResponseTransformConfig {
 pub struct Removals {
     /// Names of headers.
     pub headers: Vec<String>,
-    /// Pointers to fields of the body: `/user/password`.
+    /// JSON Pointers to fields of the body, such as `/user/password`.
     pub json: Vec<String>,
 }
 
-/// New names, by the old one.
+/// New names by old name.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -80,7 +80,7 @@ pub struct Removals {
 pub struct Renames {
     /// Names of headers.
     pub headers: BTreeMap<String, String>,
-    /// Pointers to fields of the body: where it is, to where it goes.
+    /// JSON Pointers to fields of the body: the old place and the new one.
     pub json: BTreeMap<String, String>,
 }
 
@@ -90,9 +90,9 @@ pub struct Renames {
 #[serde(deny_unknown_fields, default)]
 #[schemars(inline)]
 pub struct Values {
-    /// Of headers.
+    /// Headers.
     pub headers: BTreeMap<String, String>,
-    /// Of fields of the body, by pointer: anything that JSON can say.
+    /// Fields of the body, by JSON Pointer, with any JSON value.
     pub json: BTreeMap<String, Value>,
 }
 
@@ -138,13 +138,14 @@ impl Plugin for ResponseTransform {
 
     async fn request_modifier(&self, _ctx: &Exchange, mut req: Request) -> Flow<Request> {
         if !self.json.is_empty() {
-            // Neither a compressed body nor a part of one can be transformed.
+            // Neither compressed nor partial bodies can be transformed.
             let headers = req.headers_mut();
             headers.insert(
                 header::ACCEPT_ENCODING,
                 HeaderValue::from_static("identity"),
             );
             headers.remove(header::RANGE);
+            as_given(headers);
         }
         Ok(req)
     }
@@ -165,13 +166,35 @@ impl Plugin for ResponseTransform {
         let body = match rewritten.await? {
             Rewritten::Done(body) | Rewritten::Untouched(body) => body,
         };
-        self.headers.apply(&mut head.headers);
+        match head.status {
+            StatusCode::NOT_MODIFIED => self.headers.apply_to_not_modified(&mut head.headers),
+            _ => self.headers.apply(&mut head.headers),
+        }
         Ok(Response::from_parts(head, body))
     }
 }
 
-/// What headers say of the upstream's bytes and does not hold for those that are sent. Without a body (an answer to
-/// HEAD, a 304) they tell of one that would be transformed.
+/// Restores the upstream's original tags in `If-Match`, by removing the weak mark that [`about_another_body`] has
+/// added. Weak tags never match there (RFC 9110 §13.1.1).
+fn as_given(headers: &mut HeaderMap) {
+    let header::Entry::Occupied(mut tags) = headers.entry(header::IF_MATCH) else {
+        return;
+    };
+    for tags in tags.iter_mut() {
+        // Every second part is a tag, which may itself end in `W/`.
+        let parts = tags.as_bytes().split(|byte| *byte == b'"').enumerate();
+        let parts = parts.map(|(at, part)| match at % 2 {
+            0 => part.strip_suffix(b"W/").unwrap_or(part),
+            _ => part,
+        });
+        if let Ok(strong) = HeaderValue::from_bytes(&parts.collect::<Vec<_>>().join(&b'"')) {
+            *tags = strong;
+        }
+    }
+}
+
+/// Removes or changes the headers that describe the original bytes. If there is no body (a response to HEAD, or a 304),
+/// they describe a body that would be transformed.
 fn about_another_body(headers: &mut HeaderMap, empty: bool) {
     if empty {
         let none = |length: &HeaderValue| length == "0";
@@ -180,7 +203,7 @@ fn about_another_body(headers: &mut HeaderMap, empty: bool) {
         }
     }
     headers.remove(header::ACCEPT_RANGES);
-    // A strong validator is one of bytes (RFC 9110 §8.8.1); the meaning is as fresh as it was.
+    // A strong validator identifies exact bytes (RFC 9110 §8.8.1), which have changed. A weak one is still correct.
     let strong = headers.get(header::ETAG);
     let strong = strong.filter(|tag| tag.as_bytes().starts_with(b"\""));
     let weak =

@@ -1,4 +1,4 @@
-//! `response-transform` in a pipeline: what the client gets, and what the service is asked for.
+//! Tests of `response-transform` in a pipeline.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::{ServiceExt, service_fn};
 
-/// The answer that comes out of the plugin for this one of the service.
+/// Returns this response of the service after the plugin.
 async fn send(config: Value, answer: Response) -> Result<http::Response<String>, Error> {
     let mut registry = Registry::default();
     registry.add::<ResponseTransform>();
@@ -79,7 +79,7 @@ async fn headers() {
         (Some("edge"), Some("1"), Some("1"))
     );
     assert_eq!(got.headers().get_all("vary").iter().count(), 2);
-    // Without operations on JSON nothing else is touched, and the service is asked as the client asks.
+    // Without operations on JSON, other headers of the request and response stay unchanged.
     assert_eq!(
         (is("etag"), is("asked-for"), got.body().as_str()),
         (Some("\"v1\""), Some("gzip"), "ok")
@@ -111,7 +111,61 @@ async fn json_bodies() {
 }
 
 #[tokio::test]
-async fn other_bodies_pass_as_they_are() {
+async fn parses_json_like_browsers() {
+    let sent = "\u{feff}{\"secret\":1}";
+    for media_type in ["application/problem+json", "text/json; charset=utf-8"] {
+        let got = send(secretless(), answer(&[("content-type", media_type)], sent)).await;
+        assert_eq!(got.unwrap().body(), r#"{"edge":true}"#, "{media_type}");
+    }
+    // With chunked encoding, an empty body is detected only at its end.
+    let mut empty = answer(&[JSON], "");
+    *empty.body_mut() = Body::new(Body::empty().with_trailers(async { None }));
+    assert_eq!(send(secretless(), empty).await.unwrap().body(), "");
+}
+
+#[tokio::test]
+async fn a_304_does_not_replace_stored_headers() {
+    let config = json!({
+        "replace": {"headers": {"server": "edge"}},
+        "add": {"headers": {"content-security-policy": "default-src 'self'"}},
+        "append": {"headers": {"vary": "x", "link": "</a>", "set-cookie": "a=b"}},
+    });
+    let mut unchanged = answer(&[("server", "app"), ("vary", "accept")], "");
+    *unchanged.status_mut() = http::StatusCode::NOT_MODIFIED;
+    let got = send(config, unchanged).await.unwrap();
+    let all = |name| got.headers().get_all(name).iter().collect::<Vec<_>>();
+    assert_eq!(all("server"), ["edge"]);
+    assert_eq!(all("vary"), ["accept", "x"]);
+    assert_eq!(all("set-cookie"), ["a=b"]);
+    assert!(all("content-security-policy").is_empty() && all("link").is_empty());
+}
+
+#[tokio::test]
+async fn restores_the_original_tags_for_the_service() {
+    let mut registry = Registry::default();
+    registry.add::<ResponseTransform>();
+    let entry = registry.get("response-transform").unwrap();
+    let plugged = entry.plug(secretless(), &Setup::default()).unwrap();
+    let stack = Pipeline::builder()
+        .layer(ModuleLayer::shared(plugged.hooks))
+        .service(service_fn(|req: Request| {
+            let tags = req.headers()["if-match"].clone();
+            std::future::ready(Ok::<_, BoxError>(([("seen", tags)], "")))
+        }));
+    for (sent, seen) in [
+        (r#"W/"v1""#, r#""v1""#),
+        (r#""a", W/"bW/",W/"c""#, r#""a", "bW/","c""#),
+        ("*", "*"),
+    ] {
+        let request = http::Request::put("/").header("if-match", sent);
+        let request = request.body(Body::empty()).unwrap();
+        let answer = stack.clone().oneshot(request).await.unwrap();
+        assert_eq!(answer.headers()["seen"], seen);
+    }
+}
+
+#[tokio::test]
+async fn passes_other_bodies_unchanged() {
     let events = [("content-type", "text/event-stream"), ("etag", "\"v1\"")];
     let got = send(secretless(), answer(&events, r#"{"secret":1}"#))
         .await
@@ -123,7 +177,7 @@ async fn other_bodies_pass_as_they_are() {
 }
 
 #[tokio::test]
-async fn an_answer_without_a_body_does_not_tell_of_the_old_length() {
+async fn removes_the_old_length_without_a_body() {
     let head = [JSON, ("content-length", "20")];
     let got = send(secretless(), answer(&head, "")).await.unwrap();
     assert!(!got.headers().contains_key("content-length"));
@@ -133,7 +187,7 @@ async fn an_answer_without_a_body_does_not_tell_of_the_old_length() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_transformed_is_not_sent() {
+async fn fails_if_the_body_cannot_be_transformed() {
     let long = r#"{"secret":"0123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890"}"#;
     for (headers, body) in [
         (vec![JSON], r#"{"secret":"#),
@@ -148,7 +202,7 @@ async fn what_cannot_be_transformed_is_not_sent() {
 }
 
 #[test]
-fn says_which_entry_is_wrong() {
+fn reports_the_invalid_entry() {
     let mut registry = Registry::default();
     registry.add::<ResponseTransform>();
     let entry = registry.get("response-transform").unwrap();

@@ -10,7 +10,7 @@ beforeEach(() => {
   gw = gateway({ modules: ["./canary"], service: [stable, canary] });
 });
 
-test("about the share of new clients meets the canary, and each stays", async () => {
+test("new clients get the canary by its share, and keep their version", async () => {
   let met = 0;
   for (let i = 0; i < 100; i++) {
     const first = await gw.fetch("/");
@@ -25,14 +25,14 @@ test("about the share of new clients meets the canary, and each stays", async ()
   expect(met).toBeLessThan(35);
 });
 
-test("the share of buckets is even", () => {
+test("buckets are evenly distributed", () => {
   const counts = new Array<number>(100).fill(0);
   for (let i = 0; i < 20_000; i++) counts[bucket(`client ${i}`)]++;
   expect(Math.min(...counts)).toBeGreaterThan(120);
   expect(Math.max(...counts)).toBeLessThan(280);
 });
 
-test("a consumer is known without a cookie", async () => {
+test("consumers need no cookie", async () => {
   const name = Array.from({ length: 500 }, (_, i) => `consumer-${i}`).find((name) => bucket(name) < 10)!;
   const known = gateway({ modules: ["./canary"], service: [stable, canary], consumer: { name } });
   const answer = await known.fetch("/");
@@ -40,7 +40,7 @@ test("a consumer is known without a cookie", async () => {
   expect(answer.headers.getSetCookie()).toEqual([]);
 });
 
-test("testers choose by a header", async () => {
+test("testers choose with a header", async () => {
   for (const [wish, version] of [
     ["always", "canary"],
     ["never", "stable"],
@@ -51,14 +51,14 @@ test("testers choose by a header", async () => {
   }
 });
 
-test("a canary that is down costs nobody a request", async () => {
+test("requests do not fail if the canary is down", async () => {
   const broken = gateway({ modules: ["./canary"], service: [stable, upstream.down()] });
   const answer = await broken.fetch("/", { headers: { "x-canary": "always" } });
   expect(answer.status).toBe(200);
   expect(await answer.text()).toBe("stable");
 });
 
-test("a cookie that is not ours counts as none", async () => {
+test("ignores invalid cookies", async () => {
   const answer = await gw.fetch("/", { headers: { cookie: "canary=<script>" } });
   expect(answer.headers.getSetCookie()).toHaveLength(1);
 });

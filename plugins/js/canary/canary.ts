@@ -1,17 +1,17 @@
-// Sends a share of the clients to a new version: the last URL of the service. A client stays where it is, by
-// consumer or else by a cookie; testers choose by a header. A try that fails there goes to the old version.
+// Sends a share of the clients to a new version: the last URL of the service. Each client keeps its version, by
+// its consumer or a cookie, and testers choose with a header. If the new version is down, the retry uses the old one.
 
 import type { Context } from "dgate";
 
-/** Of the clients, in percent. A change moves no client but those that it has to. */
+/** Share of the clients in percent. */
 const PERCENT = 10;
 const COOKIE = "canary";
-/** `always` or `never`, for testers. It says nothing secret, so everyone may send it. */
+/** Testers send `always` or `never`. */
 const HEADER = "x-canary";
 const WEEK = 7 * 24 * 3600;
 
 export function requestModifier(ctx: Context): void {
-  // Who comes without an identity gets a random number, which the cookie keeps; `bucket` turns it into 0 to 99.
+  // A client without a consumer gets a random number in a cookie. `bucket` turns it into 0 to 99.
   const known = ctx.consumer?.name ?? cookie(ctx.request.headers.get("cookie") ?? "");
   const id = known ?? crypto.randomUUID();
   if (known === undefined) ctx.state.canaryId = id;
@@ -38,7 +38,7 @@ export function responseModifier(ctx: Context): void {
   headers.set("x-version", canary ? "canary" : "stable");
 }
 
-/** The client's random number. What is no UUID was not made here and counts as none. */
+/** The random number in the cookie, if it is a valid UUID. */
 function cookie(header: string): string | undefined {
   for (const pair of header.split(";")) {
     const [name, value] = pair.trim().split("=", 2);
@@ -47,7 +47,7 @@ function cookie(header: string): string | undefined {
   return undefined;
 }
 
-/** 0 to 99, always the same for a text (FNV-1a). Exported for the tests. */
+/** Turns a text into a number from 0 to 99, always the same (FNV-1a). Exported for the tests. */
 export function bucket(text: string): number {
   let h = 2166136261;
   for (let i = 0; i < text.length; i++) h = Math.imul(h ^ text.charCodeAt(i), 16777619);

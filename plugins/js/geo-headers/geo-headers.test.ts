@@ -8,7 +8,7 @@ beforeEach(() => {
   gw = gateway({ modules: ["./geo-headers"], service: up });
 });
 
-/** The place that the upstream was told for a client. */
+/** The place that the upstream gets for a client. */
 async function place(ip: string, headers: Record<string, string> = {}): Promise<(string | null)[]> {
   const answer = await gw.fetch("/", { client: { ip }, headers });
   expect(answer.status).toBe(200);
@@ -16,13 +16,13 @@ async function place(ip: string, headers: Record<string, string> = {}): Promise<
   return [told.get("x-geo-country"), told.get("x-geo-city")];
 }
 
-test("networks of the table are known without the service", async () => {
+test("networks in the table need no service", async () => {
   expect(await place("10.255.0.1")).toEqual(["CH", "Z%C3%BCrich"]);
   expect(lookUp("192.0.2.255")?.city).toBe("Bern");
   expect(lookUp("192.0.3.0")).toBeUndefined();
 });
 
-test("other clients are looked up once", async () => {
+test("looks up other clients once", async () => {
   const service = mockFetch("https://geo.example.com/v1/*", () => Response.json({ country: "JP", city: "Tokyo" }));
   for (let i = 0; i < 3; i++) expect(await place("203.0.113.9")).toEqual(["JP", "Tokyo"]);
   expect(service.requests.map((request) => request.url)).toEqual(["https://geo.example.com/v1/203.0.113.9"]);
@@ -35,8 +35,8 @@ test("IPv6 addresses are escaped in the URL", async () => {
 });
 
 for (const [what, body] of [
-  ["a broken answer", "{"],
-  ["a country that is none", '{"country":"x\\r\\ny"}'],
+  ["an invalid response", "{"],
+  ["an invalid country", '{"country":"x\\r\\ny"}'],
   ["an error", undefined],
 ] as const) {
   test(`${what} of the service makes the place unknown`, async () => {
@@ -48,6 +48,6 @@ for (const [what, body] of [
   });
 }
 
-test("a client does not choose its place", async () => {
+test("clients cannot set their place", async () => {
   expect(await place("127.0.0.1", { "x-geo-country": "US", "x-geo-city": "Nowhere" })).toEqual(["ZZ", null]);
 });

@@ -1,5 +1,5 @@
-// Tells the upstream where a client is: `X-Geo-Country` and `X-Geo-City`, from a table of our own networks or
-// else from a geo service, whose answers are kept. A request never waits long and never fails for it.
+// Tells the upstream where the client is: `X-Geo-Country` and `X-Geo-City`. A table has known networks, and a geo
+// service answers for all others. Its answers are cached. If it fails or is slow, the request continues without it.
 
 import type { Context } from "dgate";
 import * as cache from "dgate/cache";
@@ -13,7 +13,7 @@ const SERVICE = "https://geo.example.com/v1/";
 const TIMEOUT_MS = 150;
 const UNKNOWN: Place = { country: "ZZ" }; // "unknown" in ISO 3166-1's range for users
 
-/** Asked before the service: our offices and whatever it does not know. */
+/** Networks that need no request to the service. */
 const NETWORKS: readonly (readonly [cidr: string, place: Place])[] = [
   ["10.0.0.0/8", { country: "CH", city: "Zürich" }],
   ["192.0.2.0/24", { country: "CH", city: "Bern" }],
@@ -23,7 +23,7 @@ const table = NETWORKS.map(([cidr, place]) => ({ ...parse(cidr), place }));
 
 export async function requestModifier(ctx: Context): Promise<void> {
   const { headers } = ctx.request;
-  // Whatever happens below, a client must not choose its place.
+  // Remove what the client sent under these names.
   headers.delete("x-geo-country");
   headers.delete("x-geo-city");
   const place = ctx.client.ip === null ? UNKNOWN : await locate(ctx.client.ip);
@@ -46,15 +46,15 @@ async function locate(ip: string): Promise<Place> {
     return place;
   } catch (error) {
     console.warn("geo service:", error);
-    await cache.set(key, UNKNOWN, { ttl: "30s" }); // a service that is down is not asked for each request
+    await cache.set(key, UNKNOWN, { ttl: "30s" }); // do not call an unavailable service for each request
     return UNKNOWN;
   }
 }
 
-/** The answer is another system's: only what has the right form becomes a header. */
+/** Checks the response of the service before it becomes a header. */
 function checked(answer: { country?: unknown; city?: unknown }): Place {
   const { country, city } = answer;
-  if (typeof country !== "string" || !/^[A-Z]{2}$/.test(country)) throw new Error("an answer without a country");
+  if (typeof country !== "string" || !/^[A-Z]{2}$/.test(country)) throw new Error("response without a country");
   return typeof city === "string" && city.length <= 100 ? { country, city } : { country };
 }
 

@@ -1,15 +1,15 @@
-// Puts a line at the end of the <head> of every HTML page, while it streams: the page is never held as a
-// whole, and its first bytes go out before its last ones have arrived. Everything else passes untouched.
+// Adds a line to the <head> of every HTML page while the page streams, without holding it in memory. Other
+// content passes unchanged.
 
 import type { Context } from "dgate";
 
 const INSERT = '<script src="/assets/consent.js" defer></script>';
-/** Where there is no </head> in so many bytes there is none: the rest passes without a look. */
+/** Search no further than this many bytes. */
 const SEARCH_LIMIT = 256 * 1024;
 
 export function requestModifier(ctx: Context): void {
-  // A compressed page cannot be changed. The plugin `compress` does it on the way out. A range of the
-  // original would not fit the changed page.
+  // Ask for a complete and uncompressed page: a compressed one cannot be changed, and a range of the original
+  // would not fit the changed page.
   ctx.request.headers.set("accept-encoding", "identity");
   ctx.request.headers.delete("range");
 }
@@ -19,26 +19,24 @@ export function responseModifier(ctx: Context): Response | void {
   const html = /^text\/html *(;|$)/i.test(headers.get("content-type") ?? "");
   if (!html || !body || status === 206 || headers.has("content-encoding")) return;
 
-  // What describes the bytes is no longer true of them. Without a length the page is sent chunked.
+  // These headers describe the original bytes. Without a length, the page is sent chunked.
   for (const name of ["content-length", "content-md5", "digest", "content-digest", "repr-digest", "accept-ranges"])
     headers.delete(name);
-  const etag = headers.get("etag");
-  if (etag && !etag.startsWith("W/")) headers.set("etag", `W/${etag}`);
   return new Response(body.pipeThrough(insertBefore("</head", INSERT)), { status, statusText, headers });
 }
 
 /**
- * Puts `text` before the first occurrence of `needle`, in any case. It works on bytes, so that the page may
- * have any encoding that extends ASCII; `needle` has to begin with "<".
+ * Inserts `text` before the first `needle`, ignoring case. It works on bytes, so the page can have any encoding that
+ * extends ASCII. `needle` must start with "<".
  */
 export function insertBefore(needle: string, text: string): TransformStream<Uint8Array, Uint8Array> {
   const small = bytes(needle.toLowerCase());
   const large = bytes(needle.toUpperCase());
-  let kept = new Uint8Array(0); // the end of what came, when it might be the beginning of the needle
+  let kept = new Uint8Array(0); // the end of the data, if it may be the start of the needle
   let seen = 0;
   let done = false;
 
-  /** Where the needle begins in `data`, or where what might become it does, or the end. */
+  /** The position of the needle or of its possible start, or the end. */
   function find(data: Uint8Array): number {
     for (let at = data.indexOf(0x3c); at !== -1; at = data.indexOf(0x3c, at + 1)) {
       let i = 0;

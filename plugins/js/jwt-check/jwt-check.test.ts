@@ -46,7 +46,7 @@ function ask(authorization: string | undefined, options: Partial<GatewayOptions>
   return gw.fetch("/", { headers: { "x-user": "root", ...(authorization !== undefined && { authorization }) } });
 }
 
-test("a good token goes through, with the user named and without the token", async () => {
+test("accepts a valid token, and sends the user instead of the token", async () => {
   expect((await ask(`Bearer ${await hs256()}`)).status).toBe(200);
   expect(up.requests[0].headers.get("x-user")).toBe("ann");
   expect(up.requests[0].headers.has("authorization")).toBe(false);
@@ -58,17 +58,17 @@ describe("refuses", () => {
     "no header": () => undefined,
     "another scheme": async () => `Basic ${await hs256()}`,
     "no token": () => "Bearer x",
-    "what is not JSON": () => "Bearer a.b.c",
+    "invalid JSON": () => "Bearer a.b.c",
     "another key": async () => `Bearer ${await hs256(good, "another secret of 32 characters !!")}`,
     "the algorithm none": async () => `Bearer ${await hs256(good, SECRET, { alg: "none" })}`,
     "names of Object.prototype as algorithm": async () => `Bearer ${await hs256(good, SECRET, { alg: "constructor" })}`,
     "a changed payload": async () =>
       `Bearer ${(await hs256()).replace(/\.[\w-]+\./, `.${json({ ...good, sub: "root" })}.`)}`,
-    "an expired one": async () => `Bearer ${await hs256({ ...good, exp: now - 60 })}`,
-    "one that never expires": async () => `Bearer ${await hs256({ ...good, exp: undefined })}`,
-    "one from the future": async () => `Bearer ${await hs256({ ...good, nbf: now + 60 })}`,
+    "an expired token": async () => `Bearer ${await hs256({ ...good, exp: now - 60 })}`,
+    "a token without an expiry": async () => `Bearer ${await hs256({ ...good, exp: undefined })}`,
+    "a token from the future": async () => `Bearer ${await hs256({ ...good, nbf: now + 60 })}`,
     "another issuer": async () => `Bearer ${await hs256({ ...good, iss: "https://evil.example" })}`,
-    "one without a subject": async () => `Bearer ${await hs256({ ...good, sub: undefined })}`,
+    "a token without a subject": async () => `Bearer ${await hs256({ ...good, sub: undefined })}`,
     "another audience": async () => `Bearer ${await hs256({ ...good, aud: "billing" })}`,
   };
   for (const [name, authorization] of Object.entries(cases)) {
@@ -93,7 +93,7 @@ describe("public keys", () => {
     return { privateKey, jwk: { ...(await crypto.subtle.exportKey("jwk", publicKey)), kid: "k1", use: "sig" } };
   }
 
-  test("verify ES256, and are asked for once", async () => {
+  test("verify ES256, and are loaded once", async () => {
     const { privateKey, jwk } = await pair();
     const issuer = mockFetch("https://login.example.com/.well-known/jwks.json", () => Response.json({ keys: [jwk] }));
     const gw = gateway({ modules: ["./jwt-check"], service: up });
@@ -102,13 +102,13 @@ describe("public keys", () => {
     expect(issuer.requests).toHaveLength(1);
   });
 
-  test("refuse a token of another key", async () => {
+  test("reject a token of another key", async () => {
     const [{ jwk }, { privateKey }] = await Promise.all([pair(), pair()]);
     mockFetch("https://login.example.com/*", () => Response.json({ keys: [jwk] }));
     expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(401);
   });
 
-  test("that can't be loaded let nothing through", async () => {
+  test("reject all tokens if they cannot be loaded", async () => {
     const { privateKey } = await pair();
     mockFetch("https://login.example.com/*", () => new Response("sorry", { status: 503 }));
     expect((await ask(`Bearer ${await sign(signature, privateKey, header, good)}`)).status).toBe(500);
@@ -116,7 +116,7 @@ describe("public keys", () => {
   });
 });
 
-test("without its secret HS256 lets nothing through", async () => {
+test("rejects HS256 without its secret", async () => {
   expect((await ask(`Bearer ${await hs256()}`, { secrets: {} })).status).toBe(500);
   expect(up.requests).toHaveLength(0);
 });

@@ -1,5 +1,5 @@
-// Lets a request through only with a valid JSON Web Token (RFC 7519): RS256 or ES256 by the issuer's public
-// keys, HS256 by a shared secret. The upstream gets the subject as `X-User` and never the token.
+// Accepts only requests with a valid JSON Web Token (RFC 7519): RS256 or ES256 with the public keys of the issuer,
+// or HS256 with a shared secret. The upstream gets the subject in `X-User` instead of the token.
 
 import type { Context } from "dgate";
 import * as cache from "dgate/cache";
@@ -8,9 +8,9 @@ import * as secrets from "dgate/secrets";
 const ISSUER = "https://login.example.com";
 const AUDIENCE = "orders-api";
 const JWKS_URL = `${ISSUER}/.well-known/jwks.json`;
-/** The secret with the HS256 key, or null to take none. */
+/** The secret with the HS256 key, or null to reject HS256. */
 const HS256_SECRET: string | null = "jwt-hs256";
-/** How far the clocks of issuer and gateway may be apart, in seconds. */
+/** Allowed difference between the clocks of issuer and gateway, in seconds. */
 const LEEWAY = 30;
 
 interface Claims {
@@ -22,19 +22,19 @@ interface Claims {
 }
 type PublicKey = JsonWebKey & { kid?: string };
 
-// Import and verification parameters by `alg`. What is not here, `none` above all, is refused.
+// Parameters for import and verification by `alg`. Other algorithms, such as `none`, are rejected.
 const ALGORITHMS = {
   HS256: { name: "HMAC", hash: "SHA-256" },
   RS256: { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" },
   ES256: { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" },
 } as const;
 
-/** Why a token is refused. The client is told that it was, the log why. */
+/** Why a token is rejected. The client only gets 401, the log has the reason. */
 class Refused extends Error {}
 
 export async function requestModifier(ctx: Context): Promise<Response | void> {
   const { headers } = ctx.request;
-  headers.delete("x-user"); // only we say who it is
+  headers.delete("x-user"); // only this module may set it
   const token = /^Bearer +([\w-]+\.[\w-]+\.[\w-]+)$/i.exec(headers.get("authorization") ?? "")?.[1];
   if (!token) return unauthorized();
   try {
@@ -43,10 +43,10 @@ export async function requestModifier(ctx: Context): Promise<Response | void> {
     headers.set("x-user", encodeURIComponent(claims.sub));
     ctx.state.claims = claims;
   } catch (error) {
-    // Anything else, such as keys that can't be loaded, is no fault of the client: it becomes a 500, and the
-    // request does not go through either.
+    // Other errors, such as unavailable keys, are not the fault of the client. They become a 500, so the request
+    // is not accepted either.
     if (!(error instanceof Refused)) throw error;
-    console.info(`token refused: ${error.message}`);
+    console.info(`token rejected: ${error.message}`);
     return unauthorized('error="invalid_token"');
   }
 }
@@ -73,7 +73,7 @@ async function verify(token: string): Promise<Claims> {
 }
 
 async function sharedKey(): Promise<CryptoKey> {
-  if (HS256_SECRET === null) throw new Refused("HS256 is off");
+  if (HS256_SECRET === null) throw new Refused("HS256 is disabled");
   const secret = new TextEncoder().encode(await secrets.get(HS256_SECRET));
   return crypto.subtle.importKey("raw", secret, ALGORITHMS.HS256, false, ["verify"]);
 }
@@ -83,7 +83,7 @@ async function publicKey(
   alg?: string,
   kid?: string,
 ): Promise<CryptoKey> {
-  // The key's own type decides, not the token: an RSA key never verifies HMAC, whatever `alg` says.
+  // The type of the key decides, not the token: an RSA key never verifies an HMAC, whatever `alg` says.
   const kty = algorithm.name === "ECDSA" ? "EC" : "RSA";
   const fits = (key: PublicKey) =>
     key.kid === kid && key.kty === kty && (key.alg ?? alg) === alg && (key.use ?? "sig") === "sig";
@@ -92,7 +92,7 @@ async function publicKey(
   return crypto.subtle.importKey("jwk", jwk, algorithm, false, ["verify"]);
 }
 
-/** The issuer's keys, kept for ten minutes. */
+/** The keys of the issuer, cached for ten minutes. */
 async function jwks(): Promise<PublicKey[]> {
   const kept = await cache.get<PublicKey[]>(JWKS_URL);
   if (kept) return kept;
@@ -124,7 +124,7 @@ function decode<T extends object>(part: string): T {
 function unauthorized(error?: string): Response {
   const challenge = error ? `Bearer ${error}` : "Bearer";
   return Response.json(
-    { status: 401, detail: "a valid token is needed" },
+    { status: 401, detail: "a valid token is required" },
     { status: 401, headers: { "www-authenticate": challenge } },
   );
 }

@@ -8,7 +8,7 @@ beforeEach(() => {
   mockFetch("http://recommender.internal:8080/*", () => Response.json(["tea"]));
 });
 
-test("merges the three answers", async () => {
+test("merges the three responses", async () => {
   const answer = await gw.fetch("/profile/7");
   expect(answer.status).toBe(200);
   expect(await answer.json()).toEqual({
@@ -17,7 +17,7 @@ test("merges the three answers", async () => {
   });
 });
 
-test("leaves out a part that fails, after a second try", async () => {
+test("omits a part that fails twice", async () => {
   const broken = mockFetch("http://recommender.internal:8080/*", () => new Response("sorry", { status: 500 }));
   const answer = await gw.fetch("/profile/7");
   expect(answer.status).toBe(200);
@@ -25,7 +25,7 @@ test("leaves out a part that fails, after a second try", async () => {
   expect(broken.requests).toHaveLength(2);
 });
 
-test("does not wait for a part that is late", async () => {
+test("does not wait for slow parts", async () => {
   mockFetch(
     "http://orders.internal:8080/*",
     () => new Promise<Response>((resolve) => setTimeout(() => resolve(Response.json([])), 3000)),
@@ -35,7 +35,7 @@ test("does not wait for a part that is late", async () => {
   expect(performance.now() - begun).toBeLessThan(2500);
 });
 
-test("answers 502 when nothing came, without the reason", async () => {
+test("responds with 502 and without the reason if all parts fail", async () => {
   mockFetch(/internal/, () => {
     throw new Error("connection refused at 10.0.0.7");
   });
@@ -44,7 +44,7 @@ test("answers 502 when nothing came, without the reason", async () => {
   expect(await answer.text()).not.toMatch("10.0.0.7");
 });
 
-test("passes on who asks, and nothing else", async () => {
+test("forwards only the credentials of the client", async () => {
   const users = mockFetch("http://users.internal:8080/*", () => Response.json({}));
   await gw.fetch("/profile/a%2Fb", { headers: { authorization: "Bearer t", cookie: "secret=1" } });
   const [request] = users.requests;

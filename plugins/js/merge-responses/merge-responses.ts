@@ -1,19 +1,19 @@
-// One answer out of several: asks three services at once and merges what they say. A part that fails or is
-// late is left out and named under `errors`; only when nothing came is the whole a 502.
+// Combines the responses of three services, which are called at the same time. Parts that fail or take too long are
+// listed in `errors`. If all parts fail, the response is a 502.
 
 import { type Context, retry } from "dgate";
 
-/** Part of the answer → where it comes from. `{id}` is the path parameter. */
+/** Part of the response → URL. `{id}` is the path parameter. */
 const SOURCES: Record<string, string> = {
   user: "http://users.internal:8080/users/{id}",
   orders: "http://orders.internal:8080/orders?user={id}",
   recommended: "http://recommender.internal:8080/for/{id}",
 };
 
-/** For one part, all its tries together. The slowest part decides how long a client waits. */
+/** Time for one part with its retry. */
 const TIMEOUT_MS = 800;
 
-/** What the services need to know of the request. Everything else stays here. */
+/** Request headers that the services get. */
 const PASSED_ON = ["authorization", "accept-language", "traceparent"];
 
 export async function requestHandler(ctx: Context): Promise<Response> {
@@ -33,7 +33,7 @@ export async function requestHandler(ctx: Context): Promise<Response> {
       data[names[i]] = part.value;
     } else {
       errors.push(names[i]);
-      console.warn(`${names[i]} is missing:`, part.reason); // the reason is for us, not for the client
+      console.warn(`${names[i]} is missing:`, part.reason); // the reason must not reach the client
     }
   });
   return Response.json({ data, errors }, { status: errors.length === names.length ? 502 : 200 });

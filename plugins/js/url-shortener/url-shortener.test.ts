@@ -9,7 +9,7 @@ beforeEach(() => {
 const shorten = (body: unknown) => gw.fetch("/s", { method: "POST", body: JSON.stringify(body) });
 
 describe("POST", () => {
-  test("makes a link", async () => {
+  test("creates a link", async () => {
     const answer = await shorten({ url: "https://example.com/long?x=1" });
     expect(answer.status).toBe(201);
     const { id, short } = await answer.json();
@@ -17,7 +17,7 @@ describe("POST", () => {
     expect(short).toBe(`http://localhost/s/${id}`);
   });
 
-  test("gives the same link for the same URL", async () => {
+  test("returns the same link for the same URL", async () => {
     const [one, two] = await Promise.all([
       shorten({ url: "https://example.com/" }),
       shorten({ url: "https://EXAMPLE.com" }),
@@ -25,7 +25,7 @@ describe("POST", () => {
     expect((await one.json()).id).toBe((await two.json()).id);
   });
 
-  test("takes a longer id when the short one belongs to another URL", async () => {
+  test("uses a longer id if the short one belongs to another URL", async () => {
     const { id } = await (await shorten({ url: "https://example.com/" })).json();
     await gw.collection<Link>("links").put(id, { url: "https://other.example/", hits: 0 });
     expect((await (await shorten({ url: "https://example.com/" })).json()).id).toHaveLength(8);
@@ -50,11 +50,11 @@ describe("GET", () => {
     expect((await gw.collection<Link>("links").get(id))?.data.hits).toBe(2);
   });
 
-  test("answers 404 for an unknown id", async () => {
+  test("responds with 404 to an unknown id", async () => {
     expect((await gw.fetch("/s/nothing")).status).toBe(404);
   });
 
-  test("answers 405 for other methods", async () => {
+  test("responds with 405 to other methods", async () => {
     const answer = await gw.fetch("/s/nothing", { method: "DELETE" });
     expect(answer.status).toBe(405);
     expect(answer.headers.get("allow")).toBe("GET, HEAD");

@@ -1,5 +1,5 @@
-// Short links: POST {"url": "https://…"} makes one, GET /s/{id} follows it and counts.
-// Links are documents of the collection `links`, which are in memory for now; later durable, and visible to the Admin API.
+// Short links: POST {"url": "https://…"} creates one, GET /s/{id} redirects and counts the hit.
+// Links are documents of the collection `links`.
 
 import type { Context } from "dgate";
 import { createHash } from "dgate/crypto";
@@ -24,10 +24,10 @@ export async function requestHandler(ctx: Context): Promise<Response> {
 
 async function shorten(ctx: Context): Promise<Response> {
   const url = target(await ctx.request.text());
-  if (!url) return problem(400, "the body has to be JSON with an absolute http or https `url`");
+  if (!url) return problem(400, "the body must be JSON with an absolute http or https `url`");
 
-  // The id is the hash of the URL, so that asking twice gives one link. If another URL has taken a short
-  // one, the next length is tried. `if_version: 0` lets two requests at once not overwrite each other.
+  // The id is the start of the hash of the URL, so the same URL always gets the same link. If another URL has this id,
+  // a longer one is used. `if_version: 0` prevents two requests from overwriting each other.
   const hash = createHash("sha256").update(url).digest("base64url");
   for (let length = 7; length <= hash.length; length++) {
     const id = hash.slice(0, length);
@@ -50,12 +50,12 @@ async function create(id: string, url: string): Promise<Document<Link>> {
 
 async function follow(ctx: Context, id: string): Promise<Response> {
   const link = await links.get(id);
-  if (!link) return problem(404, "no such link");
-  if (ctx.request.method === "GET") ctx.waitUntil(count(id)); // nobody waits for the counter
+  if (!link) return problem(404, "unknown link");
+  if (ctx.request.method === "GET") ctx.waitUntil(count(id)); // the response does not wait for the counter
   return new Response(null, { status: 302, headers: { location: link.data.url, "cache-control": "no-store" } });
 }
 
-/** Adds a hit. When others write at the same time it reads anew; a few lost hits do no harm, so it gives up. */
+/** Adds a hit. It retries after a conflict, but not forever: a few lost hits do no harm. */
 async function count(id: string): Promise<void> {
   for (let attempt = 0; attempt < 5; attempt++) {
     const link = await links.get(id);
@@ -69,7 +69,7 @@ async function count(id: string): Promise<void> {
   }
 }
 
-/** The normalised URL of a request body; nothing if it is none, or of a scheme such as `javascript:`. */
+/** The normalized URL in a request body, or nothing if it is invalid or has a scheme such as `javascript:`. */
 function target(body: string): string | undefined {
   try {
     const { url } = JSON.parse(body) as { url?: unknown };

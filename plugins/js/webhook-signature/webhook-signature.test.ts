@@ -27,34 +27,34 @@ function send(
   });
 }
 
-test("a signed webhook reaches the upstream byte for byte", async () => {
+test("forwards signed webhooks unchanged", async () => {
   expect((await send(sign(BODY))).status).toBe(200);
   expect(await up.requests[0].text()).toBe(BODY);
 });
 
-test("bodies that are no text are signed as bytes", async () => {
+test("verifies binary bodies", async () => {
   const body = Uint8Array.from({ length: 256 }, (_, i) => i);
   expect((await send(sign(body), body)).status).toBe(200);
   expect(new Uint8Array(await up.requests[0].arrayBuffer())).toEqual(body);
 });
 
-test("one good signature of several is enough", async () => {
+test("one valid signature of several is enough", async () => {
   expect((await send(`${sign(BODY, now(), "old key")},${sign(BODY).split(",")[1]},v0=whatever`)).status).toBe(200);
 });
 
 describe("refuses", () => {
   const cases: Record<string, string | undefined> = {
     "no signature": undefined,
-    "an empty one": "",
-    "one without a time": sign(BODY).split(",")[1],
-    "one without a value": `t=${now()}`,
-    "one of another body": sign(`${BODY} `),
-    "one of another key": sign(BODY, now(), "another"),
-    "one that is too old": sign(BODY, now() - 600),
-    "one from the future": sign(BODY, now() + 600),
-    "a time that was changed": sign(BODY).replace(/t=\d+/, `t=${now() - 1}`),
-    "a time that is no number": sign(BODY, "NaN"),
-    "a value that is cut short": sign(BODY).slice(0, -2),
+    "an empty signature": "",
+    "a signature without a time": sign(BODY).split(",")[1],
+    "a time without a signature": `t=${now()}`,
+    "a signature of another body": sign(`${BODY} `),
+    "a signature with another key": sign(BODY, now(), "another"),
+    "a signature that is too old": sign(BODY, now() - 600),
+    "a signature from the future": sign(BODY, now() + 600),
+    "a changed time": sign(BODY).replace(/t=(\d+)/, (_, time) => `t=${Number(time) - 1}`),
+    "an invalid time": sign(BODY, "NaN"),
+    "a truncated signature": sign(BODY).slice(0, -2),
   };
   for (const [name, signature] of Object.entries(cases)) {
     test(name, async () => {
@@ -64,7 +64,7 @@ describe("refuses", () => {
   }
 });
 
-test("without its secret it lets nothing through", async () => {
+test("rejects all webhooks without its secret", async () => {
   expect((await send(sign(BODY), BODY, {})).status).toBe(500);
   expect(up.requests).toHaveLength(0);
 });

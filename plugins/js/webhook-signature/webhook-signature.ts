@@ -1,5 +1,5 @@
-// Lets webhooks through only with a valid signature: HMAC-SHA-256 over "<timestamp>.<body>", in the form that
-// Stripe, Slack and others use with their own names. The upstream can rely on what it gets.
+// Accepts only webhooks with a valid signature: HMAC-SHA-256 over "<timestamp>.<body>", similar to those of Stripe and
+// Slack.
 //
 //   Webhook-Signature: t=1700000000,v1=5257a869…
 
@@ -7,18 +7,18 @@ import type { Context } from "dgate";
 import { createHmac, timingSafeEqual } from "dgate/crypto";
 import * as secrets from "dgate/secrets";
 
-/** Each secret that a sender may sign with at present: two while a key is being changed. */
+/** Accepted secrets: two while a key is being replaced. */
 const SECRETS = ["webhook-secret"];
-/** How old a signature may be, or how far ahead, in seconds. It bounds replays; keep it small. */
+/** Maximum age of a signature in seconds, and how far it may be in the future. It limits replays, so keep it small. */
 const TOLERANCE = 300;
 
 export async function requestModifier(ctx: Context): Promise<Response | void> {
   const signature = parse(ctx.request.headers.get("webhook-signature") ?? "");
-  if (!signature) return refused(ctx, "no signature, or not in its form");
+  if (!signature) return refused(ctx, "missing or malformed signature");
   if (Math.abs(Date.now() / 1000 - signature.time) > TOLERANCE) return refused(ctx, "too old, or from the future");
 
-  // The signature is over the bytes as they came: JSON that was parsed and written anew need not be the same.
-  // The route's max_body bounds what is read here; the upstream gets it all the same.
+  // The signature covers the original bytes: JSON that was parsed and serialized again can differ.
+  // The max_body of the route limits what is read here. The upstream still gets the body.
   const body = new Uint8Array(await ctx.request.arrayBuffer());
   for (const name of SECRETS) {
     const expected = createHmac("sha256", await secrets.get(name))
@@ -27,7 +27,7 @@ export async function requestModifier(ctx: Context): Promise<Response | void> {
       .digest();
     if (signature.values.some((value) => value.length === expected.length && timingSafeEqual(value, expected))) return;
   }
-  return refused(ctx, "no secret fits");
+  return refused(ctx, "no secret matches");
 }
 
 interface Signature {
@@ -35,7 +35,7 @@ interface Signature {
   values: Uint8Array[];
 }
 
-/** `t=…,v1=…`, with a `v1` for each secret the sender has. Elements of other versions are passed over. */
+/** `t=…,v1=…`, with one `v1` for each secret of the sender. Other versions are ignored. */
 function parse(header: string): Signature | undefined {
   let time: number | undefined;
   const values: Uint8Array[] = [];
@@ -45,12 +45,12 @@ function parse(header: string): Signature | undefined {
     if (name === "v1" && /^[0-9a-f]{64}$/i.test(value))
       values.push(Uint8Array.from(value.match(/../g) ?? [], (pair) => parseInt(pair, 16)));
   }
-  // The number goes into the signed text as it is written: a leading zero would be lost, and must not match.
+  // Use the number as it was written: the signature covers a leading zero too.
   return time !== undefined && values.length > 0 ? { time, values } : undefined;
 }
 
-/** The reason is for the log: it would help only someone who tries. */
+/** The reason goes to the log only, because it would help attackers. */
 function refused(ctx: Context, reason: string): Response {
-  console.warn(`webhook of ${ctx.client.ip} refused: ${reason}`);
-  return Response.json({ status: 401, detail: "the signature is missing or wrong" }, { status: 401 });
+  console.warn(`webhook of ${ctx.client.ip} rejected: ${reason}`);
+  return Response.json({ status: 401, detail: "the signature is missing or invalid" }, { status: 401 });
 }

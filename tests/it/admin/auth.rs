@@ -1,4 +1,4 @@
-//! Who is let into the Admin API, what the others are told, and whose name a revision bears.
+//! Tests of authentication in the Admin API: accepted credentials, rejections, and the authors of revisions.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use dgate::config::{ConfigError, Environment, Node, check};
 use dgate::{Admin, DGate};
-use dgate_tests::client::Reply;
+use dgate_tests::client::{Conn, Reply};
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::TestUpstream;
@@ -85,11 +85,11 @@ fn token(algorithm: Algorithm, kid: Option<&str>, key: &EncodingKey, claims: Val
 }
 
 #[tokio::test]
-async fn users_are_let_in_by_password_whichever_hash_they_have() {
+async fn accepts_passwords_with_all_supported_hashes() {
     let users = json!([{"username": "ops", "password_hash": BCRYPT}, {"username": "dev", "password_hash": ARGON2}]);
     let open = Open::by(json!({"type": "basic", "users": users})).await;
     for user in ["ops", "dev"] {
-        // The second time it is known.
+        // The second request uses the cached result.
         for _ in 0..2 {
             assert_eq!(open.basic(user, PASSWORD).await, 200, "{user}");
             assert_eq!(open.basic(user, "wrong").await, 401, "{user}");
@@ -110,7 +110,7 @@ async fn users_are_let_in_by_password_whichever_hash_they_have() {
         let challenge = refused.header("www-authenticate").unwrap();
         assert!(challenge.starts_with("Basic realm="), "{challenge}");
     }
-    // Two say two things.
+    // Two credentials contradict each other.
     let twice = basic("ops", PASSWORD);
     let twice = [
         ("Authorization", twice.as_str()),
@@ -120,7 +120,7 @@ async fn users_are_let_in_by_password_whichever_hash_they_have() {
 }
 
 #[tokio::test]
-async fn many_wrong_passwords_at_once_shut_nobody_out_for_good() {
+async fn many_wrong_passwords_lock_nobody_out() {
     let users = json!([{"username": "dev", "password_hash": BCRYPT}]);
     let open = Open::by(json!({"type": "basic", "users": users})).await;
     let guesses = (0..100).map(|n| {
@@ -141,7 +141,7 @@ async fn many_wrong_passwords_at_once_shut_nobody_out_for_good() {
 }
 
 #[tokio::test]
-async fn keys_are_taken_from_their_header_or_as_bearer_tokens() {
+async fn accepts_keys_in_their_header_and_as_bearer_tokens() {
     let keys =
         json!([{"name": "ci", "key": KEY}, {"name": "other", "key": "another-key-1234567890"}]);
     let open = Open::by(json!({"type": "key", "keys": keys})).await;
@@ -154,13 +154,13 @@ async fn keys_are_taken_from_their_header_or_as_bearer_tokens() {
         problem(&refused, 401, "unauthorized");
         assert!(refused.header("www-authenticate").is_some());
     }
-    // Browsers send no key by themselves, so pages and other hosts may ask.
+    // Browsers do not send keys automatically, so requests of web pages and other hosts are allowed.
     let page = [("X-DGate-Key", KEY), ("Origin", "http://console.test")];
     assert_eq!(open.get(&page).await.status, 200);
 }
 
 #[tokio::test]
-async fn only_alive_and_ready_need_no_credential() {
+async fn only_health_endpoints_need_no_credentials() {
     let open = Open::with(Admin::on("127.0.0.1:0").token(KEY)).await;
     let status = async |path: &str| call(open.admin, "GET", path, &[], None).await.status;
     for path in ["/healthz", "/readyz"] {
@@ -180,7 +180,7 @@ async fn only_alive_and_ready_need_no_credential() {
         assert_eq!(status(path).await, 401, "{path}");
     }
     assert_eq!(open.bearer(KEY).await, 200);
-    // Load balancers ask from anywhere.
+    // Load balancers may have any address.
     let far = Admin::on("127.0.0.1:0").allow(["10.0.0.0/8".parse().unwrap()]);
     let far = Open::with(far).await;
     for (path, wanted) in [("/healthz", 200), ("/readyz", 200), ("/metrics", 403)] {
@@ -193,7 +193,7 @@ async fn only_alive_and_ready_need_no_credential() {
 }
 
 #[tokio::test]
-async fn beyond_loopback_nothing_opens_without_authentication() {
+async fn requires_authentication_on_public_addresses() {
     let gateway = DGate::builder().build().await.unwrap();
     assert!(Admin::on("0.0.0.0:0").start(&gateway).await.is_err());
     assert!(
@@ -206,7 +206,7 @@ async fn beyond_loopback_nothing_opens_without_authentication() {
 }
 
 #[tokio::test]
-async fn tokens_are_believed_by_signature_time_and_claims() {
+async fn validates_signature_time_and_claims_of_tokens() {
     let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
     let open = Open::by(config).await;
     let key = EncodingKey::from_secret(SECRET.as_bytes());
@@ -236,7 +236,7 @@ async fn tokens_are_believed_by_signature_time_and_claims() {
     let other = EncodingKey::from_secret(b"another-secret-of-at-least-32-bytes!");
     let forged = token(Algorithm::HS256, None, &other, good.clone());
     assert_eq!(open.bearer(&forged).await, 401);
-    // RFC 7515 section 4.1.11.
+    // Critical header parameters (RFC 7515 section 4.1.11).
     for critical in [vec![], vec!["exp".to_owned()]] {
         let mut header = Header::new(Algorithm::HS256);
         header.crit = Some(critical);
@@ -260,7 +260,7 @@ async fn tokens_are_believed_by_signature_time_and_claims() {
 }
 
 #[tokio::test]
-async fn a_public_key_is_never_taken_for_a_shared_secret() {
+async fn does_not_use_public_keys_as_shared_secrets() {
     let pair = KeyPair::generate().unwrap();
     let pem = pair.public_key_pem();
     let open =
@@ -274,6 +274,44 @@ async fn a_public_key_is_never_taken_for_a_shared_secret() {
     let confused = EncodingKey::from_secret(pem.as_bytes());
     let confused = token(Algorithm::HS256, None, &confused, json!({}));
     assert_eq!(open.bearer(&confused).await, 401);
+}
+
+#[tokio::test]
+async fn a_rejected_write_keeps_the_connection() {
+    let open = Open::with(Admin::on("127.0.0.1:0").token(KEY)).await;
+    let mut conn = Conn::open(open.admin).await;
+    let head = "PUT /api/v1/namespace/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
+    for _ in 0..3 {
+        conn.send(head).await;
+        conn.send("{}").await;
+        assert_eq!(conn.read_response().await.status, 401);
+    }
+    // A client that waits for `100 Continue` is not asked for the body.
+    let waits = head.replace("\r\n\r\n", "\r\nExpect: 100-continue\r\n\r\n");
+    conn.send(waits).await;
+    assert_eq!(conn.read_response().await.status, 401);
+}
+
+#[tokio::test]
+async fn the_public_key_can_be_a_certificate() {
+    let pair = KeyPair::generate().unwrap();
+    let params = rcgen::CertificateParams::new(["issuer.test".to_owned()]).unwrap();
+    let pem = params.self_signed(&pair).unwrap().pem();
+    let open = Open::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem})).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    let token = token(Algorithm::ES256, None, &key, json!({}));
+    assert_eq!(open.bearer(&token).await, 200);
+}
+
+#[tokio::test]
+async fn a_secret_of_32_bytes_is_valid_for_every_algorithm() {
+    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    for (name, algorithm) in [("HS384", Algorithm::HS384), ("HS512", Algorithm::HS512)] {
+        let config = json!({"type": "jwt", "algorithm": name, "secret": SECRET});
+        let open = Open::by(config).await;
+        let token = token(algorithm, None, &key, json!({}));
+        assert_eq!(open.bearer(&token).await, 200, "{name}");
+    }
 }
 
 /// An issuer that publishes one key.
@@ -290,7 +328,7 @@ fn issuer(kid: &str, pair: &KeyPair) -> TestUpstream {
 }
 
 #[tokio::test]
-async fn keys_of_an_issuer_are_fetched_and_not_asked_for_with_every_strange_token() {
+async fn fetches_keys_of_an_issuer_but_not_for_every_unknown_token() {
     let pair = KeyPair::generate().unwrap();
     let issuer = issuer("k1", &pair);
     let url = format!("{}/.well-known/jwks.json?v=1", issuer.url());
@@ -305,10 +343,12 @@ async fn keys_of_an_issuer_are_fetched_and_not_asked_for_with_every_strange_toke
     let asked = issuer.requests();
     assert_eq!(asked.len(), 1);
     assert_eq!(asked[0].path(), "/.well-known/jwks.json?v=1");
+    // Otherwise, an issuer could compress its keys.
+    assert_eq!(asked[0].header("accept-encoding"), Some("identity"));
 }
 
 #[tokio::test]
-async fn without_the_keys_of_the_issuer_it_cannot_be_told_who_calls() {
+async fn responds_with_503_without_the_keys_of_the_issuer() {
     let pair = KeyPair::generate().unwrap();
     let config =
         json!({"type": "jwt", "algorithm": "ES256", "jwks_url": "http://127.0.0.1:9/keys"});
@@ -324,7 +364,7 @@ async fn without_the_keys_of_the_issuer_it_cannot_be_told_who_calls() {
 }
 
 #[tokio::test]
-async fn the_author_of_a_revision_is_who_called() {
+async fn revisions_name_the_authenticated_author() {
     let put = async |open: &Open, headers: &[(&str, &str)], name: &str| {
         let path = format!("/api/v1/namespace/{name}");
         let put = call(open.admin, "PUT", &path, headers, Some(json!({}))).await;
@@ -362,7 +402,7 @@ async fn the_author_of_a_revision_is_who_called() {
 }
 
 #[test]
-fn what_is_wrong_with_the_configuration_is_said_with_its_place_and_no_secret() {
+fn reports_configuration_errors_with_positions_and_without_secrets() {
     for (auth, pointer, says) in [
         (
             json!({"type": "bsic"}),
@@ -448,7 +488,7 @@ fn what_is_wrong_with_the_configuration_is_said_with_its_place_and_no_secret() {
 }
 
 #[test]
-fn what_no_schema_sees_in_a_key_is_found_by_check_and_serve() {
+fn check_and_serve_reject_invalid_public_keys() {
     let pem = "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----";
     let config = json!({
         "version": 1,
@@ -467,7 +507,7 @@ fn what_no_schema_sees_in_a_key_is_found_by_check_and_serve() {
 }
 
 #[test]
-fn a_configuration_shows_its_secrets_to_nobody() {
+fn configurations_hide_their_secrets() {
     let config = json!({"version": 1, "admin": {"auth": {"type": "key", "keys": [{"name": "a", "key": KEY}]}}});
     let config = dgate::config::Config::from_node(&Node::from_json(&config)).unwrap();
     let shown = format!("{config:?}{}", serde_json::to_string(&config).unwrap());
@@ -478,7 +518,7 @@ fn a_configuration_shows_its_secrets_to_nobody() {
 }
 
 #[tokio::test]
-async fn a_reload_changes_who_is_let_in_and_a_bad_one_changes_nothing() {
+async fn reload_changes_authentication_and_ignores_invalid_files() {
     let auth = |key: &str| json!({"admin": {"auth": {"type": "key", "keys": [{"name": "ci", "key": key}]}}});
     let process = Process::start(auth(KEY));
     let admin = process.admin_addr();
@@ -490,10 +530,10 @@ async fn a_reload_changes_who_is_let_in_and_a_bad_one_changes_nothing() {
     };
     assert_eq!(status(KEY).await, 200);
     process.reload(auth("too-short"));
-    process.wait_for_line("is refused");
+    process.wait_for_line("the old configuration stays active");
     assert_eq!(status(KEY).await, 200);
     process.reload(auth("another-key-1234567890"));
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     assert_eq!(
         (status(KEY).await, status("another-key-1234567890").await),
         (401, 200)
@@ -502,7 +542,7 @@ async fn a_reload_changes_who_is_let_in_and_a_bad_one_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_reload_never_opens_a_listener_beyond_loopback_to_everyone() {
+async fn reload_keeps_authentication_on_public_addresses() {
     let config = |listen: &str, auth: Value| {
         json!({
             "version": 1,
@@ -522,16 +562,16 @@ async fn a_reload_never_opens_a_listener_beyond_loopback_to_everyone() {
             .status
     };
     assert_eq!(ask().await, 401);
-    // Right by itself; but the listener stays what it is until a restart.
+    // The file is valid, but the listener does not change until a restart.
     let open = config("127.0.0.1:0", json!({"type": "none"}));
     process.place().write("dgate.json", &open);
     process.signal("HUP");
-    process.wait_for_line("needs authentication there");
+    process.wait_for_line("need authentication");
     assert_eq!(ask().await, 401);
 }
 
 #[tokio::test]
-async fn writes_and_refusals_are_in_the_audit_log_and_a_flood_of_them_is_counted() {
+async fn audit_log_has_writes_and_rejections_and_summarises_many() {
     let process = Process::start(
         json!({"admin": {"auth": {"type": "key", "keys": [{"name": "ci", "key": KEY}]}}}),
     );
@@ -556,7 +596,7 @@ async fn writes_and_refusals_are_in_the_audit_log_and_a_flood_of_them_is_counted
 }
 
 #[tokio::test]
-async fn the_name_in_a_token_adds_nothing_to_the_audit_log_but_itself() {
+async fn names_in_tokens_cannot_forge_audit_log_fields() {
     let process = Process::start(json!({
         "admin": {"auth": {"type": "jwt", "algorithm": "HS256", "secret": SECRET}},
         "log": {"format": "text"},
@@ -573,7 +613,7 @@ async fn the_name_in_a_token_adds_nothing_to_the_audit_log_but_itself() {
 }
 
 #[test]
-fn with_tls_it_speaks_https_alone() {
+fn accepts_only_https_with_tls() {
     let key = KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     let cert = params.self_signed(&key).unwrap().pem();
@@ -591,14 +631,14 @@ fn with_tls_it_speaks_https_alone() {
     let admin = process.admin_addr();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        // One that never begins its handshake keeps nobody else waiting.
+        // A client that does not start its handshake does not block others.
         let _slow = tokio::net::TcpStream::connect(admin).await.unwrap();
         let (status, text) = https(admin, &cert).await;
         assert_eq!((status, text.as_str()), (200, "ok\n"));
     });
 }
 
-/// `GET /healthz` over TLS, trusting this certificate.
+/// Sends `GET /healthz` over TLS and trusts this certificate.
 async fn https(admin: SocketAddr, cert: &str) -> (u16, String) {
     use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,4 +1,4 @@
-//! Bundles: one changeset, all of it or nothing, in force when its answer is read.
+//! Tests of bundles, which are applied atomically and are active when the response arrives.
 
 use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
 use dgate_tests::gateway::{TestGateway, proxy_to};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{ALL, gateway, names, pointers, problem};
 
 #[tokio::test]
-async fn a_bundle_is_applied_as_one_revision_or_not_at_all() {
+async fn bundles_are_applied_atomically() {
     let gateway = gateway();
     let apply = async |query: &str, body: Value| {
         gateway
@@ -33,7 +33,7 @@ async fn a_bundle_is_applied_as_one_revision_or_not_at_all() {
         404,
         "not_found",
     );
-    // A misspelt parameter must not commit what was meant as a trial.
+    // A misspelt parameter must not turn a dry run into a commit.
     problem(
         &apply("?dry-run=true", more.clone()).await,
         400,
@@ -53,7 +53,7 @@ async fn a_bundle_is_applied_as_one_revision_or_not_at_all() {
         json!({"revision": 2, "changes": []})
     );
 
-    // One bad item of many: nothing of it is there.
+    // If one of several items is invalid, none is applied.
     let bad = json!({"services": [{"name": "three", "urls": ["http://a"]}, {"name": "four", "urls": ["ftp://a"]}], "routes": [{"name": "r", "paths": ["/r"], "service": "ghost"}]});
     problem(&apply("", bad).await, 422, "invalid");
     let dangling = json!({"services": [{"name": "three", "urls": ["http://a"]}], "routes": [{"name": "r", "paths": ["/r"], "service": "ghost"}]});
@@ -66,7 +66,7 @@ async fn a_bundle_is_applied_as_one_revision_or_not_at_all() {
         (vec!["svc".to_owned(), "two".to_owned()], Some("2"))
     );
 
-    // What the namespaces of the bundle hold and it does not name.
+    // Deletes the resources in the namespaces of the bundle that the bundle does not contain.
     let pruned = apply("?prune=true", proxy_to("http://127.0.0.1:9"))
         .await
         .json();
@@ -91,7 +91,7 @@ async fn a_bundle_is_applied_as_one_revision_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn every_error_has_its_pointer() {
+async fn all_errors_have_pointers() {
     let gateway = gateway();
     let bundle = json!({
         "services": [{"name": "svc", "urls": ["http://a"], "timeuots": {}}, {"name": "Bad Name", "urls": ["http://a"]}],
@@ -171,7 +171,7 @@ async fn every_error_has_its_pointer() {
 }
 
 #[tokio::test]
-async fn what_excludes_each_other_is_a_409() {
+async fn conflicting_resources_return_409() {
     let gateway = gateway();
     let same = json!({"paths": ["/**"], "service": "svc"});
     problem(
@@ -196,7 +196,7 @@ async fn what_excludes_each_other_is_a_409() {
 }
 
 #[tokio::test]
-async fn bundles_come_as_yaml_too_and_bad_syntax_is_a_400() {
+async fn accepts_yaml_bundles_and_returns_400_for_syntax_errors() {
     let gateway = gateway();
     let post = async |media: &str, body: &str| {
         let head = format!(
@@ -221,7 +221,7 @@ async fn bundles_come_as_yaml_too_and_bad_syntax_is_a_400() {
     ] {
         problem(&post(media, text).await, 400, "malformed");
     }
-    // What `curl -d` says by itself.
+    // The default content type of `curl -d`.
     let form = post("application/x-www-form-urlencoded", yaml).await;
     let form = problem(&form, 400, "malformed");
     assert!(form.to_string().contains("application/yaml"), "{form}");
@@ -232,7 +232,7 @@ async fn bundles_come_as_yaml_too_and_bad_syntax_is_a_400() {
 }
 
 #[tokio::test]
-async fn traffic_sees_a_change_at_once_and_requests_in_flight_finish_on_the_old() {
+async fn changes_apply_at_once_except_to_requests_in_flight() {
     let new = TestUpstream::named("new");
     let held = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
@@ -250,7 +250,7 @@ async fn traffic_sees_a_change_at_once_and_requests_in_flight_finish_on_the_old(
     })
     .await;
     for n in 0..20 {
-        // Each change is in force when its answer is read.
+        // Each change is active when its response arrives.
         gateway.apply(proxy_to(format!("{}/{n}", new.url()))).await;
         assert_eq!(
             get(gateway.addr(), "/x").await.json()["path"],
@@ -264,7 +264,7 @@ async fn traffic_sees_a_change_at_once_and_requests_in_flight_finish_on_the_old(
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_texts_is_told_with_what_is_wrong_with_types_and_with_references() {
+async fn reports_errors_in_texts_types_and_references_together() {
     let gateway = gateway();
     let texts = json!({
         "services": [{"name": "a", "urls": ["nope", {"url": "ftp://x", "weight": 1}], "retry": {"methods": ["get"]}}],
@@ -299,7 +299,7 @@ async fn what_is_wrong_with_texts_is_told_with_what_is_wrong_with_types_and_with
         all.sort();
         all
     };
-    // By themselves, with a reference that leads nowhere.
+    // The texts alone, with a reference to a missing resource.
     let mut alone = told(texts.clone()).await;
     let (ghost, _) = alone.remove(5);
     assert_eq!(ghost, "/routes/0/service");
@@ -307,7 +307,7 @@ async fn what_is_wrong_with_texts_is_told_with_what_is_wrong_with_types_and_with
         alone.iter().map(|(pointer, _)| pointer).eq(found),
         "{alone:?}"
     );
-    // Beside a wrong type, in another resource or in the same: the same words.
+    // The messages are the same if there is also a type error, in the same or another resource.
     for at in [
         (
             "services",
@@ -333,11 +333,12 @@ async fn what_is_wrong_with_texts_is_told_with_what_is_wrong_with_types_and_with
 }
 
 #[tokio::test]
-async fn a_page_of_resources_ends_at_its_bytes() {
+async fn limits_the_size_of_pages() {
     let gateway = gateway();
     let source = format!("// {}\n", "x".repeat(1_000_000));
     let names: Vec<_> = (10..30).map(|n| format!("m{n}")).collect();
-    for all in names.chunks(5) {
+    // Few at a time, because a debug build needs a second for each.
+    for all in names.chunks(2) {
         let all = all
             .iter()
             .map(|name| json!({"name": name, "source": source}));
@@ -369,7 +370,7 @@ async fn a_page_of_resources_ends_at_its_bytes() {
 }
 
 #[tokio::test]
-async fn what_a_route_refers_to_and_its_plugins_are_looked_at_together() {
+async fn reports_errors_in_references_and_plugins_together() {
     let gateway = gateway();
     let route = json!({"paths": ["/r"], "service": "ghost", "modules": ["nope"],
         "plugins": [{"name": "no-such"}, {"name": "mock", "config": {"statsu": 200}}]});
@@ -387,7 +388,7 @@ async fn what_a_route_refers_to_and_its_plugins_are_looked_at_together() {
         ],
         "{refused}"
     );
-    // The plugin that can't be made ready might have been the one that answers: that it is wrong is enough.
+    // The plugin that cannot be created may be the one that responds, so only its own error is reported.
     let route = json!({"paths": ["/r"], "plugins": [{"name": "mock", "config": {"statsu": 200}}]});
     let refused = problem(&gateway.admin("PUT", at, Some(route)).await, 422, "invalid");
     assert_eq!(
@@ -398,7 +399,7 @@ async fn what_a_route_refers_to_and_its_plugins_are_looked_at_together() {
 }
 
 #[tokio::test]
-async fn a_query_and_a_schema_that_are_wrong_are_told_in_our_words() {
+async fn reports_invalid_queries_and_schemas_clearly() {
     let gateway = gateway();
     let answer = gateway.admin("GET", "/api/v1/route?limit=many", None).await;
     let refused = problem(&answer, 400, "malformed").to_string();
@@ -407,7 +408,39 @@ async fn a_query_and_a_schema_that_are_wrong_are_told_in_our_words() {
     let put = gateway.admin("PUT", "/api/v1/collection/default/c", Some(schema));
     let refused = problem(&put.await, 422, "invalid").to_string();
     assert!(
-        refused.contains("parts of itself only") && !refused.contains("resolve-http"),
+        refused.contains("part of the same schema") && !refused.contains("resolve-http"),
         "{refused}"
     );
+}
+
+#[tokio::test]
+async fn rejects_invalid_dry_run_parameters() {
+    let gateway = gateway();
+    let call = async |method, path: &str, body| gateway.admin(method, path, Some(body)).await;
+    let namespace = "/api/v1/namespace/shop";
+    assert_eq!(call("PUT", namespace, json!({})).await.status, 201);
+    let back = json!({"to": 1});
+    let tried = call("POST", "/api/v1/rollback?dry_run=true", back.clone()).await;
+    let changes = json!([{"op": "delete", "kind": "namespace", "key": "shop"}]);
+    assert_eq!(tried.json(), json!({"revision": 2, "changes": changes}));
+    let misspelt = call("POST", "/api/v1/rollback?dryrun=true", back).await;
+    problem(&misspelt, 400, "malformed");
+    for (method, path) in [
+        ("PUT", namespace),
+        ("PATCH", namespace),
+        ("PUT", "/api/v1/namespace/other"),
+        ("DELETE", namespace),
+    ] {
+        let tried = call(
+            method,
+            &format!("{path}?dry_run=true"),
+            json!({"tags": ["x"]}),
+        )
+        .await;
+        problem(&tried, 400, "malformed");
+    }
+    let listed = gateway.admin("GET", "/api/v1/namespace", None).await;
+    assert_eq!(names(&listed), ["default", "shop"]);
+    let shop = gateway.admin("GET", namespace, None).await.json();
+    assert_eq!((&shop["revision"], shop.get("tags")), (&json!(2), None));
 }

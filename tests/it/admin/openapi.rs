@@ -1,5 +1,5 @@
-//! The description of the Admin API: `docs/openapi.json` is what the code says (`UPDATE_DOCS=1` writes
-//! it), nothing in it dangles, and each of its calls is there.
+//! Tests of the API description. `docs/openapi.json` must match the code (`UPDATE_DOCS=1` updates it), have no broken
+//! references, and describe only existing endpoints.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use dgate_tests::gateway::{TestGateway, call};
 use serde_json::{Value, json};
 
 #[test]
-fn the_golden_file_is_what_the_code_says() {
+fn golden_file_matches_the_code() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/openapi.json");
     let says = serde_json::to_string_pretty(&openapi()).unwrap() + "\n";
     if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -18,12 +18,12 @@ fn the_golden_file_is_what_the_code_says() {
     }
     assert!(
         fs::read_to_string(&path).unwrap_or_default() == says,
-        "docs/openapi.json is not what the code says: UPDATE_DOCS=1 cargo test -p dgate-tests openapi"
+        "docs/openapi.json is outdated: UPDATE_DOCS=1 cargo test -p dgate-tests openapi"
     );
 }
 
 #[test]
-fn every_reference_leads_somewhere() {
+fn all_references_are_valid() {
     fn check(document: &Value, value: &Value) {
         match value {
             Value::Object(object) => {
@@ -42,7 +42,7 @@ fn every_reference_leads_somewhere() {
 }
 
 #[tokio::test]
-async fn every_call_that_is_described_is_there() {
+async fn all_described_endpoints_exist() {
     let gateway = TestGateway::start(json!({"namespaces": [{"name": "default"}]}));
     let served = gateway.admin("GET", "/openapi.json", None).await;
     assert_eq!(served.json(), openapi());
@@ -62,7 +62,7 @@ async fn every_call_that_is_described_is_there() {
             assert_ne!(answer.status, 405, "{method} {path}");
             assert!(answer.status < 500, "{method} {path}: {text}");
             assert!(
-                !text.contains("there is no such call") && !text.contains("there is no kind"),
+                !text.contains("unknown endpoint") && !text.contains("unknown kind"),
                 "{method} {path}: {text}"
             );
         }

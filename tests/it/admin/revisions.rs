@@ -1,4 +1,4 @@
-//! Revisions: each commit is noted, with who, why, and what was there before.
+//! Tests of revisions, which record the author, the message and the changes of each commit.
 
 use super::{SVC, gateway, problem};
 use dgate::control::{ChangeSet, Options};
@@ -26,7 +26,7 @@ fn ids(page: &Value) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_revision_tells_who_why_and_what_was_there_before() {
+async fn revisions_record_the_author_the_message_and_the_changes() {
     let gateway = gateway();
     tag(&gateway, "was").await;
     tag(&gateway, "is").await;
@@ -63,7 +63,7 @@ async fn a_revision_tells_who_why_and_what_was_there_before() {
 }
 
 #[tokio::test]
-async fn apply_takes_a_message_and_a_program_says_who_it_is() {
+async fn apply_accepts_a_message_and_an_author() {
     let gateway = gateway();
     let bundle = json!({"namespaces": [{"name": "other"}]});
     let path = "/api/v1/apply?message=a%20reason";
@@ -83,7 +83,7 @@ async fn apply_takes_a_message_and_a_program_says_who_it_is() {
 }
 
 #[tokio::test]
-async fn the_list_is_newest_first_in_pages_and_without_what_was_there() {
+async fn lists_revisions_newest_first_without_changes() {
     let gateway = gateway();
     for n in 0..5 {
         tag(&gateway, n.to_string()).await;
@@ -103,7 +103,7 @@ async fn the_list_is_newest_first_in_pages_and_without_what_was_there() {
 }
 
 #[tokio::test]
-async fn what_changes_nothing_is_refused_or_only_tried_makes_no_revision() {
+async fn only_committed_changes_create_revisions() {
     let gateway = gateway();
     let bundle = json!({"namespaces": [{"name": "other"}]});
     gateway
@@ -122,7 +122,7 @@ async fn what_changes_nothing_is_refused_or_only_tried_makes_no_revision() {
 }
 
 #[tokio::test]
-async fn a_thousand_revisions_are_kept() {
+async fn keeps_a_thousand_revisions() {
     let gateway = gateway();
     let control = gateway.gateway().control().clone();
     let named = |name: &str| {
@@ -156,11 +156,11 @@ async fn roll_back(gateway: &TestGateway, body: Value) -> dgate_tests::client::R
 }
 
 #[tokio::test]
-async fn a_rollback_is_a_new_revision_with_the_resources_of_the_old() {
+async fn rollback_creates_a_revision_with_the_old_resources() {
     let gateway = gateway();
     let export = async || gateway.admin("GET", "/api/v1/export", None).await.json();
     let start = export().await;
-    // A namespace whose route refers to its service and its module, a changed service, a deleted route.
+    // A namespace whose route refers to its service and its module, a changed service, and a deleted route.
     let more = json!({
         "namespaces": [{"name": "more"}],
         "services": [{"namespace": "more", "name": "s", "urls": ["http://b"]}],
@@ -187,17 +187,17 @@ async fn a_rollback_is_a_new_revision_with_the_resources_of_the_old() {
         (&json!("admin"), &json!("back"))
     );
 
-    // Forward again, over the rollback itself.
+    // Forward again, which also reverts the rollback.
     let answer = roll_back(&gateway, json!({"to": 3})).await;
     assert_eq!(answer.json()["revision"], 6, "{}", answer.text());
     assert_eq!(export().await, later);
-    // What is so already makes no revision.
+    // A rollback to the current state creates no revision.
     let answer = roll_back(&gateway, json!({"to": 6})).await;
     assert_eq!(answer.json(), json!({"revision": 6, "changes": []}));
 }
 
 #[tokio::test]
-async fn a_rollback_that_is_impossible_says_why_and_changes_nothing() {
+async fn reports_impossible_rollbacks_and_changes_nothing() {
     let gateway = gateway();
     problem(
         &roll_back(&gateway, json!({"to": 9})).await,

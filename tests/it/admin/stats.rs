@@ -1,4 +1,4 @@
-//! What `/api/v1/stats` counted of real requests.
+//! Tests of `/api/v1/stats` with real requests.
 
 use dgate_tests::client::{get, poll_until};
 use dgate_tests::gateway::TestGateway;
@@ -15,7 +15,7 @@ fn row<'a>(stats: &'a Value, list: &str, names: &[(&str, &str)]) -> Option<&'a V
 }
 
 #[tokio::test]
-async fn requests_are_counted_by_namespace_route_service_endpoint_and_module() {
+async fn counts_requests_by_namespace_route_service_endpoint_and_module() {
     let upstream = TestUpstream::with(async |request| {
         let status = if request.path() == "/a/bad" { 503 } else { 200 };
         http::Response::builder()
@@ -56,7 +56,7 @@ async fn requests_are_counted_by_namespace_route_service_endpoint_and_module() {
         ("modules", vec![("namespace", "n"), ("name", "m")], 2, 1),
     ];
     let stats = async || gateway.admin("GET", "/api/v1/stats", None).await.json();
-    // An answer is counted when its body has ended, which its client may see first.
+    // A response is counted after its body has ended, which the client may see earlier.
     poll_until(DEADLINE, "all are counted", async || {
         let stats = stats().await;
         let counted = |list: &str, names: &[(&str, &str)]| {

@@ -1,4 +1,4 @@
-//! A client that asks for one thing after another and looks hard at what it gets.
+//! A client that sends one request after the other and checks the responses strictly.
 
 use super::{Dice, Run, pattern};
 use dgate_tests::client::{Broken, Cause, Conn, Reply};
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Above all that the gateway may take: three seconds to a head and the pauses of a slow body.
+/// Longer than any response may take: three seconds until the head, and the pauses of a slow body.
 const HUNG: Duration = Duration::from_secs(20);
 
-/// What a gateway may say while its upstreams are in trouble.
+/// Error codes that are allowed while upstreams fail.
 const TROUBLE: [&str; 8] = [
     "upstream_connect_failed",
     "upstream_connect_timeout",
@@ -24,11 +24,11 @@ const TROUBLE: [&str; 8] = [
     "overloaded",
 ];
 
-/// What came of the requests.
+/// The results of the requests.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) right: u64,
-    /// Cut off in the body, in a way that the client notices.
+    /// Responses with an incomplete body, as the client noticed.
     cut: u64,
     refused: BTreeMap<String, u64>,
     pub(super) wrong: Vec<String>,
@@ -69,22 +69,23 @@ struct Asked {
     seed: u64,
     body: Vec<u8>,
     expected: Vec<u8>,
-    /// The module's version when it was asked, at least.
+    /// The minimum version of the module, known when the request was sent.
     version: Option<u64>,
 }
 
-/// Asks until the run is over.
+/// Sends requests until the run is over.
 pub(super) async fn ask_on(run: Arc<Run>, addr: SocketAddr, number: u64) -> Tally {
     let (mut tally, mut conn, mut count) = (Tally::default(), None, 0);
     let mut dice = Dice(number);
     while !run.over.load(Relaxed) {
         count += 1;
+        let right = tally.right;
         let asked = something(&run, &mut dice, number * 1_000_000_000 + count);
         let mut open = match conn.take() {
             Some(open) => open,
             None => Conn::open(addr).await.within(HUNG),
         };
-        // An answer may come before all was sent.
+        // The response may arrive before the whole request was sent.
         let _ = open.try_send(asked.bytes(&mut dice)).await;
         match open.try_response().await {
             Ok(reply) => {
@@ -96,6 +97,7 @@ pub(super) async fn ask_on(run: Arc<Run>, addr: SocketAddr, number: u64) -> Tall
             }
             Err(broken) => asked.judge_broken(&broken, &mut tally),
         }
+        run.right.fetch_add(tally.right - right, Relaxed);
     }
     tally
 }
@@ -132,7 +134,7 @@ impl Asked {
         if !self.path.contains("/p/") {
             return format!("GET {} HTTP/1.1\r\nHost: localhost\r\n\r\n", self.path).into_bytes();
         }
-        // Half of the uploads may be sent again.
+        // Half of the uploads may be retried.
         let method = ["POST", "PUT"][dice.below(2) as usize];
         let head = format!("{method} {} HTTP/1.1\r\nHost: localhost\r\n", self.path);
         let length = self.body.len();
@@ -192,7 +194,7 @@ impl Asked {
         let path = &self.path;
         match (&broken.cause, broken.head()) {
             (Cause::Deadline, _) => tally.hung.push(format!("{path}: {broken}")),
-            // What has begun can only be cut off.
+            // After the head was sent, the gateway can only abort the response.
             (Cause::Closed | Cause::Reset, Some(head)) if head.status == 200 => tally.cut += 1,
             _ => tally.wrong.push(format!("{path}: {broken}")),
         }

@@ -1,5 +1,6 @@
-//! An upstream with moods: it answers `GET /g/LENGTH/SEED` with a body that only this seed has, and `POST /p/SEED` with
-//! the length and the seed of what it was sent, or it does what upstreams do in bad hours.
+//! An upstream with changing behaviour. Normally, it responds to `GET /g/LENGTH/SEED` with a body that is unique to the
+//! seed, and to `POST /p/SEED` with the length and the seed of the received body. Otherwise, it simulates typical
+//! failures.
 
 use super::{Dice, pattern};
 use std::io;
@@ -15,17 +16,17 @@ use tokio::task::JoinHandle;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mood {
     Well,
-    /// The head comes late and the body in pieces.
+    /// The head arrives late, and the body in chunks.
     Slow,
-    /// Half an answer, then the end.
+    /// Half a response, followed by the end of the connection.
     Truncating,
-    /// A reset as soon as the request is there.
+    /// A reset after the request has arrived.
     Resetting,
-    /// No answer at all.
+    /// No response.
     Silent,
-    /// No HTTP.
+    /// Invalid HTTP.
     Babbling,
-    /// Nobody listens, and what was open is reset.
+    /// Connections are refused, and open ones are reset.
     Down,
 }
 
@@ -46,7 +47,7 @@ pub(super) struct Troubled {
 }
 
 impl Troubled {
-    /// On a free port of loopback, well, in the runtime of the caller.
+    /// Starts on a free loopback port in the caller's runtime, with normal behaviour.
     pub(super) fn start() -> Self {
         let mut troubled = Self {
             addr: (Ipv4Addr::LOCALHOST, 0).into(),
@@ -62,7 +63,7 @@ impl Troubled {
         format!("http://{}", self.addr)
     }
 
-    /// Well in half of the turns, so that circuits close again, and another mood in the others.
+    /// Chooses normal behaviour in half of the cases, so that circuits close again, and a failure in the others.
     pub(super) fn turn(&self, dice: &mut Dice) {
         let bad = BAD[dice.below(BAD.len() as u64) as usize];
         self.set(if dice.below(2) == 0 { Mood::Well } else { bad });
@@ -100,7 +101,7 @@ impl Troubled {
         let mood = self.mood.clone();
         let accepting = self.runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                // What breaks here is meant to.
+                // Errors here are intended.
                 tokio::spawn(serve(stream, mood.subscribe()));
             }
         });
@@ -156,7 +157,7 @@ async fn answer_all(
             }
             Mood::Resetting | Mood::Down => return stream.get_ref().set_zero_linger(),
             Mood::Silent => {
-                // Until its mood changes; then the connection ends without a word.
+                // Waits until the behaviour changes, and then closes the connection.
                 mood.changed().await.ok();
                 return Ok(());
             }
@@ -169,7 +170,7 @@ async fn answer_all(
     Ok(())
 }
 
-/// With a length or in chunks, as the seed will have it.
+/// With a `Content-Length` or in chunks, depending on the seed.
 fn rendered(seed: u64, content: &[u8]) -> Vec<u8> {
     let mut bytes = format!("HTTP/1.1 200 OK\r\nX-Seed: {seed}\r\n").into_bytes();
     if seed.is_multiple_of(2) {
@@ -187,7 +188,7 @@ fn rendered(seed: u64, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The path and body of the next request; none when the peer is done.
+/// The path and the body of the next request. `None` if the peer has finished.
 async fn request(stream: &mut BufReader<TcpStream>) -> io::Result<Option<(String, Vec<u8>)>> {
     let (mut path, mut length, mut chunked) = (None, 0, false);
     loop {

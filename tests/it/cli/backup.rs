@@ -1,4 +1,4 @@
-//! `export --with-secrets` and `apply` of a backup, exports that come back as they were, and `storage rotate-key`.
+//! Tests of `export --with-secrets`, restoring a backup with `apply`, exports, and `storage rotate-key`.
 
 use super::*;
 use dgate_tests::gateway::call;
@@ -15,7 +15,7 @@ const READER: &str = "import { get } from 'dgate/secrets';\nimport { collection 
     export async function requestHandler() {\n  const kept = await collection('links').get('a');\n\
     return Response.json({ secret: await get('token'), kept: kept && kept.data });\n}\n";
 
-/// Everything that a backup has to hold.
+/// Everything that a backup must contain.
 fn everything() -> Value {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["shop.test".to_owned()]).unwrap();
@@ -26,7 +26,7 @@ fn everything() -> Value {
         "domains": [{"name": "shop", "patterns": ["shop.test"], "cert": cert, "key": key}],
         "services": [{"name": "svc", "urls": ["https://127.0.0.1:9"], "tls": {"client_cert": cert, "client_key": key}}],
         "secrets": [{"name": "token", "data": SECRET}],
-        "consumers": [{"name": "ann", "credentials": [{"key": "key-of-ann-123456"}], "groups": ["gold"]}],
+        "consumers": [{"name": "ann", "credentials": [{"key": "key-of-ann-123456", "expires_at": "2099-01-01T00:00:00Z"}], "groups": ["gold"]}],
         "collections": [{"name": "links"}],
         "documents": [
             {"collection": "links", "id": "a", "data": {"text": "${HOME} $${X} ${secret:token}"}},
@@ -60,12 +60,12 @@ async fn apply(gateway: &Process, bundle: Value) {
 }
 
 #[tokio::test]
-async fn a_backup_restores_everything_into_an_empty_gateway() {
+async fn backup_restores_everything_into_an_empty_gateway() {
     let from = Process::start(json!({}));
     apply(&from, everything()).await;
     let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     let done = does(&place, &["export", "--with-secrets", "b.dgate"]);
-    assert!(done.starts_with("sealed in b.dgate, "), "{done}");
+    assert!(done.starts_with("encrypted backup in b.dgate, "), "{done}");
     let path = place.path().join("b.dgate");
     let sealed = fs::read_to_string(&path).unwrap();
     assert!(sealed.starts_with("dgate-backup.v1."), "{sealed}");
@@ -94,10 +94,12 @@ async fn a_backup_restores_everything_into_an_empty_gateway() {
     assert!(applied.ends_with("revision 1\n"), "{applied}");
     assert_eq!(read(&to).await, wanted());
     assert_eq!(does(&other, &["export"]), does(&place, &["export"]));
-    // Sensitive fields are compared too: they are what they were.
+    let expiry = |place| json_of(place, &["credential", "list", "ann"])[0]["expires_at"].clone();
+    assert_eq!(expiry(&other), expiry(&place));
+    // This also compares the sensitive fields.
     let again = does(&other, &[&["apply", "-f", "b.dgate"][..], &with].concat());
     assert_eq!(again, "nothing to change, revision 1\n");
-    // Documents come back whatever schema their collection has got since they were written.
+    // Documents are restored even if the schema of their collection has changed since they were written.
     let schema = json!({"collections": [{"name": "links", "schema": {"type": "string"}}]});
     apply(&from, schema).await;
     does(&place, &["export", "--with-secrets", "b.dgate"]);
@@ -116,7 +118,7 @@ async fn a_backup_restores_everything_into_an_empty_gateway() {
 }
 
 #[test]
-fn a_backup_that_cannot_be_made_or_opened_says_why_and_leaves_the_last_one() {
+fn failed_backups_report_the_reason_and_keep_the_last_one() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("old", "the last one")
@@ -126,7 +128,7 @@ fn a_backup_that_cannot_be_made_or_opened_says_why_and_leaves_the_last_one() {
         &place,
         &short,
         2,
-        &["no terminal", "DGATE_BACKUP_PASSPHRASE"],
+        &["without a terminal", "DGATE_BACKUP_PASSPHRASE"],
     );
     fails(
         &place,
@@ -187,7 +189,7 @@ fn a_backup_that_cannot_be_made_or_opened_says_why_and_leaves_the_last_one() {
 }
 
 #[tokio::test]
-async fn who_may_only_read_gets_no_backup() {
+async fn read_only_clients_get_no_backup() {
     let gateway = Process::start(json!({"admin": {"watch_only": true}}));
     let body = json!({"passphrase": PASSPHRASE});
     let admin = gateway.admin_addr();
@@ -210,7 +212,7 @@ async fn who_may_only_read_gets_no_backup() {
 }
 
 #[tokio::test]
-async fn a_restore_above_max_body_says_so() {
+async fn reports_backups_above_max_body() {
     let from = Process::start(json!({"admin": {"max_body": "16MiB"}}));
     apply(
         &from,
@@ -231,7 +233,7 @@ async fn a_restore_above_max_body_says_so() {
 }
 
 #[tokio::test]
-async fn an_export_comes_back_as_it_was_and_check_takes_it() {
+async fn exports_can_be_checked_and_applied_unchanged() {
     let gateway = Process::start(json!({}));
     apply(&gateway, everything()).await;
     let place = client(&gateway);
@@ -243,17 +245,13 @@ async fn an_export_comes_back_as_it_was_and_check_takes_it() {
         let applied = does(&place, &["apply", "-f", &file]);
         assert_eq!(applied, "nothing to change, revision 1\n");
         let checked = ends(place.run(&["check", &file]), 0);
-        for warning in [
-            "without `data`",
-            "`cert` without `key`",
-            "`client_cert` without",
-        ] {
+        for warning in ["no `data`", "`cert` without `key`", "`client_cert` without"] {
             assert!(checked.stderr.contains(warning), "{warning}: {checked:?}");
         }
     }
 }
 
-/// A gateway whose storage outlives it.
+/// A configuration whose storage is kept after the gateway ends.
 fn stored(dir: &Path) -> Value {
     json!({"version": 1, "storage": {"path": dir.join("state")}})
 }
@@ -271,7 +269,7 @@ fn holds(dir: &Path, what: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_key_is_rotated_with_a_restart_and_the_old_one_goes() {
+async fn rotates_a_key_with_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let config = stored(dir.path());
     let place = Place::new().file("dgate.yaml", &config.to_string());
@@ -282,11 +280,11 @@ async fn a_key_is_rotated_with_a_restart_and_the_old_one_goes() {
 
     let gateway = Process::start(config.clone());
     apply(&gateway, everything()).await;
-    // While it runs.
+    // While the gateway is running.
     let said = does(&place, &rotate);
     let id = said.split_whitespace().nth(1).unwrap().to_owned();
     assert!(!holds(dir.path(), &format!("v1.{id}.")));
-    fails(&place, &finish, 1, &["in use", "no key was taken away"]);
+    fails(&place, &finish, 1, &["in use", "no key was removed"]);
     assert_eq!(read(&gateway).await, wanted());
     stop(gateway);
 
@@ -296,7 +294,7 @@ async fn a_key_is_rotated_with_a_restart_and_the_old_one_goes() {
     assert!(holds(dir.path(), &format!("v1.{id}.")));
     stop(gateway);
 
-    assert!(does(&place, &finish).starts_with("one old key is out of "));
+    assert!(does(&place, &finish).starts_with("removed one old key from "));
     let keys = fs::read_to_string(dir.path().join("state/secret.key")).unwrap();
     assert_eq!(
         keys.lines().filter(|l| !l.starts_with('#')).count(),
@@ -307,7 +305,7 @@ async fn a_key_is_rotated_with_a_restart_and_the_old_one_goes() {
     assert_eq!(read(&gateway).await, wanted());
     stop(gateway);
 
-    // Both steps without a start in between: the second one seals.
+    // Both steps without a start in between: the second one encrypts the values again.
     does(&place, &rotate);
     does(&place, &finish);
     let gateway = Process::start(config);
@@ -315,7 +313,7 @@ async fn a_key_is_rotated_with_a_restart_and_the_old_one_goes() {
 }
 
 #[test]
-fn a_key_that_is_elsewhere_is_not_rotated() {
+fn does_not_rotate_keys_outside_the_key_file() {
     let memory = Place::new().file("dgate.yaml", "version: 1\n");
     fails(
         &memory,
@@ -333,7 +331,7 @@ fn a_key_that_is_elsewhere_is_not_rotated() {
 }
 
 #[test]
-fn documents_and_secrets_are_put_shown_and_listed() {
+fn documents_and_secrets_can_be_put_shown_and_listed() {
     let gateway = gateway();
     let place = client(&gateway).file("token", SECRET);
     does(

@@ -1,11 +1,11 @@
-//! `apply`, `diff`, `revisions` and `export`.
+//! Tests of `apply`, `diff`, `revisions` and `export`.
 
 use super::*;
 
 const NEW: &str = "services:\n  - name: svc\n    urls: [\"http://127.0.0.1:9\"]\n    tags: [\"yes\"]\n  - name: added\n    urls: [\"http://127.0.0.1:9\"]\n";
 
 #[test]
-fn a_diff_shows_what_apply_would_change_and_changes_nothing() {
+fn diff_shows_the_changes_of_apply_without_applying_them() {
     let gateway = gateway();
     let place = client(&gateway).file("new.yaml", NEW);
     let diff = does(&place, &["diff", "-f", "new.yaml"]);
@@ -37,7 +37,7 @@ fn a_diff_shows_what_apply_would_change_and_changes_nothing() {
 }
 
 #[test]
-fn files_are_applied_as_one_changeset() {
+fn applies_files_as_one_changeset() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("a.yaml", "routes:\n  - { namespace: two, name: r, paths: [/r], service: s }\n")
@@ -61,7 +61,7 @@ fn files_are_applied_as_one_changeset() {
 }
 
 #[test]
-fn errors_are_led_back_to_the_files_that_they_are_in() {
+fn errors_refer_to_the_original_files() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("a.yaml", "services:\n  - name: s\n    urls: []\n    nmae: 1\n")
@@ -89,7 +89,7 @@ fn errors_are_led_back_to_the_files_that_they_are_in() {
         78,
         &["\nd.yaml:1:9: ", "list"],
     );
-    // What no bundle has, with everything else that is wrong.
+    // An unknown field is reported together with the other errors.
     place.write(
         "e.yaml",
         "version: 1\nservcies: []\nroutes:\n  - name: r\n    pahts: []\n",
@@ -122,7 +122,7 @@ fn errors_are_led_back_to_the_files_that_they_are_in() {
 }
 
 #[test]
-fn an_export_is_a_bundle_that_check_and_apply_take() {
+fn exports_are_valid_for_check_and_apply() {
     let gateway = gateway();
     let place = client(&gateway);
     let odd = "{\"on\": \"yes\", \"n\": \"1e3\", \"t\": \"~\", \"m\": \"a\\n\\nb \\n\"}";
@@ -159,7 +159,7 @@ fn an_export_is_a_bundle_that_check_and_apply_take() {
 }
 
 #[test]
-fn a_conflict_has_the_place_of_the_one_that_is_new() {
+fn conflicts_refer_to_the_new_resource() {
     let gateway = gateway();
     let twin = "services:\n  - name: s\n    urls: ['http://a']\nroutes:\n  - name: zz\n    paths: [/**]\n    service: s\n";
     let place = client(&gateway).file("twin.yaml", twin);
@@ -169,4 +169,73 @@ fn a_conflict_has_the_place_of_the_one_that_is_new() {
         78,
         &["\ntwin.yaml:6:12: ", "route `default/all`"],
     );
+}
+
+#[test]
+fn applies_pipes_completely_and_rejects_empty_ones_with_prune() {
+    let gateway = gateway();
+    let place = client(&gateway).file(
+        "svc.yaml",
+        "services: [{ name: svc, urls: [\"http://127.0.0.1:9\"] }]\n",
+    );
+    let pipe = place.path().join("pipe");
+    let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+    assert!(made.unwrap().success());
+    // Runs a command while the pipe provides a text once.
+    let with = |text: &str, args: &[&str]| {
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::fs::write(&pipe, text).unwrap());
+            place.run(args)
+        })
+    };
+    let route = json!({"routes": [{"name": "all", "paths": ["/**"], "service": "svc", "tags": ["x".repeat(99)]}]});
+    let apply = ["apply", "--prune", "-f", "svc.yaml", "-f", "pipe"];
+    let done = ends(with(&format!("{route:#}"), &apply), 0);
+    assert_eq!(
+        done.stdout,
+        "~ service default/svc\n~ route default/all\nrevision 2\n"
+    );
+    let done = ends(with("\n", &apply), 1);
+    assert!(done.stderr.contains("pipe is empty"), "{done:?}");
+    let done = ends(with("{}", &apply), 0);
+    assert_eq!(done.stdout, "- route default/all\nrevision 3\n");
+    // Errors have their positions.
+    let module = "modules:\n  - name: m\n    source: |\n      const = 1;\n";
+    let done = ends(with(module, &["apply", "-f", "pipe"]), 78);
+    assert!(done.stderr.contains("\npipe:4:13: unexpected"), "{done:?}");
+    let done = ends(with(&format!("{route:#}"), &["check", "pipe"]), 78);
+    assert!(
+        done.stderr.contains("service `svc` does not exist"),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn diff_reports_changes_with_its_exit_code() {
+    let gateway = gateway();
+    let place = client(&gateway)
+        .file("new.yaml", NEW)
+        .file("bad.yaml", "servics: []\n");
+    assert!(!does(&place, &["diff", "-f", "new.yaml"]).is_empty());
+    let diff = ["diff", "--exit-code", "-f", "new.yaml"];
+    assert!(!ends(place.run(&diff), 3).stdout.is_empty());
+    does(&place, &["apply", "-f", "new.yaml"]);
+    assert_eq!(does(&place, &diff), "");
+    fails(
+        &place,
+        &["diff", "--exit-code", "-f", "bad.yaml"],
+        78,
+        &["servics"],
+    );
+}
+
+#[test]
+fn rollback_dry_run_changes_nothing() {
+    let gateway = gateway();
+    let place = client(&gateway);
+    does(&place, &["put", "namespace", "shop"]);
+    let tried = does(&place, &["rollback", "1", "--dry-run"]);
+    let wanted = "- namespace shop\nnothing was changed: this is a dry run, at revision 2\n";
+    assert_eq!(tried, wanted);
+    does(&place, &["get", "namespace", "shop"]);
 }

@@ -1,4 +1,4 @@
-//! `logs`, for people and for programs.
+//! Tests of `dgate logs`.
 
 use super::*;
 use dgate_tests::client::{get, poll_until};
@@ -7,14 +7,14 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 #[tokio::test]
-async fn logs_are_read_downwards_and_filtered() {
+async fn prints_logs_oldest_first_and_filters_them() {
     let gateway = gateway();
     for path in ["/first", "/second"] {
         get(gateway.addr(), path).await;
     }
     let place = client(&gateway);
     let mut paths = Vec::new();
-    // An access line is written when its response has ended.
+    // An access record is written after the response has ended.
     poll_until(PATIENCE, "both lines", async || {
         let text = does(
             &place,
@@ -39,7 +39,7 @@ async fn logs_are_read_downwards_and_filtered() {
     assert_eq!(does(&place, &["logs", "--route", "none"]), "");
 }
 
-/// Follows the log; one line has come.
+/// Follows the log until the first line has arrived.
 fn follow(place: &Place) -> (Child, BufReader<ChildStdout>) {
     let mut child = place.spawn(&["logs", "-f", "-n", "1", "-o", "json"], Stdio::piped());
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
@@ -50,7 +50,7 @@ fn follow(place: &Place) -> (Child, BufReader<ChildStdout>) {
 }
 
 #[tokio::test]
-async fn following_goes_on_until_ctrl_c_or_until_nobody_reads() {
+async fn follows_until_ctrl_c_or_until_the_output_is_closed() {
     let gateway = gateway();
     get(gateway.addr(), "/first").await;
     let place = client(&gateway);

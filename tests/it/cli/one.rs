@@ -1,10 +1,10 @@
-//! `list`, `get`, `put`, `delete`, and what all client commands share.
+//! Tests of `list`, `get`, `put` and `delete`, and of the common behaviour of client commands.
 
 use super::*;
 use rcgen::{CertificateParams, KeyPair};
 
 #[test]
-fn a_resource_is_put_shown_listed_and_deleted() {
+fn puts_shows_lists_and_deletes_a_resource() {
     let gateway = gateway();
     let place = client(&gateway).file("more.yaml", "protocol: http1\ntags: [file]\n");
     let fields = [
@@ -69,7 +69,7 @@ fn a_resource_is_put_shown_listed_and_deleted() {
 }
 
 #[test]
-fn a_patch_keeps_what_it_does_not_name_and_a_put_says_what_it_took_away() {
+fn patch_keeps_other_fields_and_put_reports_removed_ones() {
     let gateway = gateway();
     let source = "export const requestHandler = () => 'x';\n";
     let place = client(&gateway)
@@ -88,14 +88,14 @@ fn a_patch_keeps_what_it_does_not_name_and_a_put_says_what_it_took_away() {
     assert_eq!(shown["source"], format!("{source}\n"));
     assert_eq!(shown.get("tags"), None);
     let done = ends(place.run(&["put", "mod", "m", "source=@m.ts"]), 0);
-    let told = "dgate: took away: permissions (use dgate patch to change some fields only)\n";
+    let told = "dgate: removed: permissions (use dgate patch to change only some fields)\n";
     assert_eq!(done.stderr, told);
     let ghost = ["patch", "mod", "ghost", "source=@m.ts"];
     fails(&place, &ghost, 1, &["does not exist", "`dgate put`"]);
 }
 
 #[test]
-fn a_list_follows_its_cursors() {
+fn list_follows_all_pages() {
     let gateway = gateway();
     let services: Vec<_> = (0..1005)
         .map(|n| json!({"name": format!("s{n}"), "urls": ["http://127.0.0.1:9"]}))
@@ -110,7 +110,7 @@ fn a_list_follows_its_cursors() {
 }
 
 #[test]
-fn invalid_fields_are_named_with_their_place() {
+fn reports_invalid_fields_with_positions() {
     let gateway = gateway();
     let place = client(&gateway)
         .file("bad.yaml", "urls:\n  - http://127.0.0.1:9\nnmae: x\n")
@@ -126,7 +126,7 @@ fn invalid_fields_are_named_with_their_place() {
         &place,
         &["put", "svc", "x", "urls=y"],
         78,
-        &["(at /urls)", "hint: `name=value` is text"],
+        &["(at /urls/0)", "hint: nothing was changed"],
     );
     does(&place, &["put", "mod", "m", "-f", "m.yaml"]);
     let mistakes = [
@@ -190,8 +190,8 @@ fn wrong_usage_exits_with_2() {
 }
 
 #[test]
-fn a_gateway_that_is_not_there_is_named() {
-    // Port 9 is that of `discard`, which nothing here serves.
+fn reports_unreachable_gateways() {
+    // Port 9 is for the `discard` service, which does not run here.
     let address = "http://127.0.0.1:9";
     for args in [
         &["list", "ns"][..],
@@ -207,11 +207,11 @@ fn a_gateway_that_is_not_there_is_named() {
 }
 
 #[test]
-fn a_private_authority_is_trusted_when_it_is_named() {
+fn trusts_private_authorities_with_ca_cert() {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let cert = params.self_signed(&key).unwrap().pem();
-    // HTTPS by the proxy of one gateway, in front of the Admin API of another.
+    // Uses the proxy of one gateway for HTTPS in front of the Admin API of another one.
     let gateway = gateway();
     let admin = format!("http://{}", gateway.admin_addr());
     let config = json!({
@@ -240,13 +240,13 @@ fn a_private_authority_is_trusted_when_it_is_named() {
         &place,
         &with("none.pem"),
         1,
-        &["none.pem: there is no certificate"],
+        &["none.pem: it holds no PEM certificate"],
     );
     fails(&place, &with("absent.pem"), 1, &["absent.pem: "]);
 }
 
 #[test]
-fn what_changes_nothing_and_what_is_not_there_is_said() {
+fn reports_missing_resources_and_unchanged_ones() {
     let gateway = gateway();
     let place = client(&gateway);
     let api = format!("http://{}/api/v1", gateway.admin_addr());
@@ -261,7 +261,7 @@ fn what_changes_nothing_and_what_is_not_there_is_said() {
         let key = format!("links/{id}");
         does(&place, &["put", "doc", &key, "data:=1", "-q"]);
     }
-    let held = ["documents and secrets alone", "and more"];
+    let held = ["does not change documents and secrets", "and more"];
     fails(&place, &["rollback", "1"], 1, &held);
     fails(
         &place,
@@ -273,7 +273,7 @@ fn what_changes_nothing_and_what_is_not_there_is_said() {
     assert_eq!(does(&place, &["list", "doc", "-q"]), "");
 }
 
-/// A certificate for this name as `openssl req -x509` makes it (CA:TRUE), or without that.
+/// A certificate like those of `openssl req -x509` (CA:TRUE), or without that mark.
 fn certificate(name: &str, is_ca: bool) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
@@ -284,7 +284,7 @@ fn certificate(name: &str, is_ca: bool) -> (String, String) {
 }
 
 #[test]
-fn a_certificate_that_is_not_accepted_says_what_to_do() {
+fn reports_rejected_certificates_with_a_hint() {
     let (other, _) = certificate("127.0.0.1", false);
     for (name, is_ca, trusted, says) in [
         ("127.0.0.1", true, None, "CA:FALSE"),
@@ -293,7 +293,7 @@ fn a_certificate_that_is_not_accepted_says_what_to_do() {
             "127.0.0.1",
             false,
             Some(&other),
-            "a certificate that signed itself",
+            "a self-signed certificate",
         ),
     ] {
         let (cert, key) = certificate(name, is_ca);

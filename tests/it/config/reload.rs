@@ -1,4 +1,4 @@
-//! What is taken over from a configuration file that has changed: by SIGHUP, or at the next start.
+//! Tests of changed configuration files, which are applied by SIGHUP or at the next start.
 
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
@@ -7,7 +7,7 @@ use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn sighup_takes_a_good_file_over_and_leaves_the_old_for_a_bad_one() {
+async fn sighup_applies_valid_files_and_ignores_invalid_ones() {
     let upstream = TestUpstream::echo();
     let config = |generation: &str, path: &str| {
         let mut bundle = proxy_to(upstream.url());
@@ -28,11 +28,11 @@ async fn sighup_takes_a_good_file_over_and_leaves_the_old_for_a_bad_one() {
     assert_eq!(seen(&mut conn, "/one").await, (200, "1".to_owned()));
 
     process.reload(config("2", "/two"));
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     assert_eq!(seen(&mut conn, "/two").await, (200, "2".to_owned()));
     assert_eq!(seen(&mut conn, "/one").await, (404, "2".to_owned()));
 
-    // A field, a resource and a plugin, each wrong: nothing of such a file is taken over.
+    // A field, a resource and a plugin, each with an error. Nothing in such a file is applied.
     let mut unknown = config("3", "/three");
     unknown["proxy"]["listne"] = json!([]);
     let mut dangling = config("4", "/four");
@@ -63,7 +63,7 @@ async fn sighup_takes_a_good_file_over_and_leaves_the_old_for_a_bad_one() {
 }
 
 #[tokio::test]
-async fn what_the_admin_api_changed_survives_a_sighup_with_an_unchanged_file() {
+async fn changes_of_the_admin_api_survive_sighup_with_an_unchanged_file() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["routes"][0]["paths"] = json!(["/file"]);
@@ -73,7 +73,7 @@ async fn what_the_admin_api_changed_survives_a_sighup_with_an_unchanged_file() {
     let put = call(process.admin_addr(), "PUT", path, &[], Some(route)).await;
     assert_eq!(put.status, 201, "{}", put.text());
     process.signal("HUP");
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     let stored = call(process.admin_addr(), "GET", path, &[], None).await;
     assert_eq!(stored.status, 200, "{}", stored.text());
     for path in ["/file", "/added"] {
@@ -82,7 +82,7 @@ async fn what_the_admin_api_changed_survives_a_sighup_with_an_unchanged_file() {
 }
 
 #[tokio::test]
-async fn a_namespace_that_the_file_no_longer_names_is_gone_after_sighup() {
+async fn sighup_deletes_namespaces_removed_from_the_file() {
     let upstream = TestUpstream::echo();
     let bundle = proxy_to(upstream.url());
     let mut both = bundle.clone();
@@ -101,7 +101,7 @@ async fn a_namespace_that_the_file_no_longer_names_is_gone_after_sighup() {
     }
     let process = Process::start(json!({"resources": both}));
     let admin = process.admin_addr();
-    // Never in the file: none of its business.
+    // This namespace was never in the file, so it stays.
     let made = "/api/v1/namespace/made";
     assert_eq!(
         call(admin, "PUT", made, &[], Some(json!({}))).await.status,
@@ -110,7 +110,7 @@ async fn a_namespace_that_the_file_no_longer_names_is_gone_after_sighup() {
     let status = async |path: &str| call(admin, "GET", path, &[], None).await.status;
     assert_eq!(status("/api/v1/route/old/r").await, 200);
     process.reload(json!({"resources": bundle}));
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     for path in ["namespace/old", "service/old/svc", "route/old/r"] {
         assert_eq!(status(&format!("/api/v1/{path}")).await, 404, "{path}");
     }
@@ -120,7 +120,7 @@ async fn a_namespace_that_the_file_no_longer_names_is_gone_after_sighup() {
 }
 
 #[tokio::test]
-async fn what_a_file_leaves_behind_keeps_no_gateway_from_its_start() {
+async fn remaining_resources_of_a_file_do_not_prevent_the_start() {
     let declared = json!({
         "namespaces": [{"name": "default"}, {"name": "cfg"}, {"name": "doc"}],
         "secrets": [{"namespace": "cfg", "name": "k", "data": "hush"}],
@@ -163,7 +163,7 @@ async fn what_a_file_leaves_behind_keeps_no_gateway_from_its_start() {
             assert_eq!(answer.status, status, "{path}");
         }
     };
-    // At the next start, and by a SIGHUP.
+    // At the next start, and by SIGHUP.
     let process = Process::start(config(declared.clone()));
     let place = process.kill();
     place.write("dgate.yaml", &config(Value::Null).to_string());
@@ -171,19 +171,19 @@ async fn what_a_file_leaves_behind_keeps_no_gateway_from_its_start() {
     check(&process).await;
     let process = Process::start(config(declared));
     process.reload(config(Value::Null));
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     check(&process).await;
-    // It is told once, and no start after that minds.
+    // The warning appears once, and later starts have none.
     let process = process.kill().serve(&[]);
     assert!(
-        !process.output().contains("pruning leaves"),
+        !process.output().contains("was not deleted"),
         "{}",
         process.output()
     );
 }
 
 #[tokio::test]
-async fn global_plugins_and_the_resources_they_need_are_taken_over_together() {
+async fn applies_global_plugins_together_with_their_resources() {
     let upstream = TestUpstream::echo();
     let config = |plugins: Value, secret: Option<(&str, &str)>| {
         let mut bundle = proxy_to(upstream.url());
@@ -202,10 +202,10 @@ async fn global_plugins_and_the_resources_they_need_are_taken_over_together() {
     let process = Process::start(config(json!([]), None));
     assert_eq!(stamped(&process).await, None);
     process.reload(config(stamp("${secret:g}"), Some(("g", "one"))));
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     assert_eq!(stamped(&process).await.as_deref(), Some("one"));
 
-    // Neither counts without the other.
+    // If one part is invalid, the other one is not applied either.
     let mut bad = config(stamp("plain"), None);
     bad["resources"]["routes"][0]["service"] = json!("ghost");
     process.reload(bad);
@@ -216,7 +216,7 @@ async fn global_plugins_and_the_resources_they_need_are_taken_over_together() {
     assert!(line.contains("proxy.plugins"), "{line}");
     assert_eq!(stamped(&process).await.as_deref(), Some("one"));
 
-    // At a start they come together as well: no older revision is looked for.
+    // At a start, they are also applied together, so that no older revision is used.
     let place = process.kill();
     let last = config(stamp("${secret:h}"), Some(("h", "three")));
     place.write("dgate.yaml", &last.to_string());
@@ -230,7 +230,7 @@ async fn global_plugins_and_the_resources_they_need_are_taken_over_together() {
 }
 
 #[tokio::test]
-async fn sighup_takes_over_the_settings_of_the_admin_api() {
+async fn sighup_applies_admin_settings() {
     let config = |watch_only: bool, max_body: &str| json!({"admin": {"watch_only": watch_only, "max_body": max_body}});
     let process = Process::start(config(false, "8MiB"));
     let put = async || {
@@ -257,7 +257,7 @@ async fn sighup_takes_over_the_settings_of_the_admin_api() {
 }
 
 #[tokio::test]
-async fn sighup_warns_of_each_change_that_waits_for_a_restart() {
+async fn sighup_warns_about_changes_that_need_a_restart() {
     let process = Process::start(json!({}));
     process.reload(
         json!({"log": {"level": "debug"}, "storage": {"path": "data", "lock_timeout": "1s"},
@@ -266,7 +266,7 @@ async fn sighup_warns_of_each_change_that_waits_for_a_restart() {
     for what in ["log", "storage", "admin.listen", "proxy.workers"] {
         process.wait_for_line(&format!("{what} has changed: restart"));
     }
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     assert!(
         !process.output().contains("admin.tls has changed"),
         "{}",

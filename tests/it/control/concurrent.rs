@@ -1,4 +1,4 @@
-//! Writers that come at the same time: each gets the answer to what it wrote, when that is in force.
+//! Tests of concurrent writers. Each gets the response for its own change, after the change is active.
 
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;
@@ -17,7 +17,7 @@ fn gateway() -> Process {
     }))
 }
 
-/// All writers put to `path` at once; gives the answers with what each has sent.
+/// Lets all writers write to `path` at the same time. Returns the responses with the sent values.
 async fn all_put(
     admin: SocketAddr,
     path: &str,
@@ -38,9 +38,9 @@ async fn all_put(
     answers
 }
 
-/// The one that changes nothing may be answered first, and then it is in force, too.
+/// The writer that changes nothing may get the first response, and the value must be active by then.
 #[tokio::test]
-async fn the_same_write_is_in_force_for_everybody_who_is_told_so() {
+async fn identical_writes_are_active_when_acknowledged() {
     let process = gateway();
     let admin = process.admin_addr();
     for round in 0..ROUNDS {
@@ -58,7 +58,7 @@ async fn the_same_write_is_in_force_for_everybody_who_is_told_so() {
 }
 
 #[tokio::test]
-async fn each_writer_is_shown_what_it_wrote_and_no_tag_of_another() {
+async fn each_writer_gets_its_own_value_and_tag() {
     let process = gateway();
     let admin = process.admin_addr();
     for (path, field) in [
@@ -85,9 +85,9 @@ async fn each_writer_is_shown_what_it_wrote_and_no_tag_of_another() {
     }
 }
 
-/// What expires as soon as it is written has been written.
+/// A document that expires immediately was still written.
 #[tokio::test]
-async fn a_document_that_has_expired_when_it_is_answered_was_written() {
+async fn acknowledges_documents_that_expire_immediately() {
     let process = gateway();
     let admin = process.admin_addr();
     let short = json!({"ttl": "1ms"});

@@ -1,4 +1,4 @@
-//! Storage that is full, read-only or damaged: refused in words, with traffic going on.
+//! Tests with full, read-only and damaged storage. Errors are clear, and traffic continues.
 
 use std::fs;
 use std::io::Write;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{ask, stored, told};
 
-/// A small file system of its own, unmounted on drop.
+/// A small file system that is unmounted on drop.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
@@ -41,7 +41,7 @@ fn on(disk: &Disk, bundle: Value) -> Process {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_a_507_and_traffic_goes_on() {
+async fn a_full_disk_is_a_507_and_traffic_continues() {
     let Some(disk) = Disk::new() else {
         eprintln!("SKIPPED: no file system may be mounted here (that takes root)");
         return;
@@ -101,7 +101,7 @@ async fn a_full_disk_is_a_507_and_traffic_goes_on() {
 }
 
 #[tokio::test]
-async fn storage_that_was_damaged_is_not_served() {
+async fn does_not_serve_damaged_storage() {
     let mut process = stored(json!({"namespaces": [{"name": "default"}]}));
     for n in 0..20 {
         let service = json!({"urls": ["http://a"], "tags": ["x".repeat(500)]});
@@ -117,7 +117,7 @@ async fn storage_that_was_damaged_is_not_served() {
     process.signal("TERM");
     assert_eq!(process.wait(PATIENCE), Some(0));
     let place = process.kill();
-    // A bit of each block of the largest file.
+    // Flips a bit in each block of the largest file.
     let mut largest = (0, Default::default());
     let mut left = vec![place.path().join("data")];
     while let Some(path) = left.pop() {
@@ -151,7 +151,7 @@ async fn storage_that_was_damaged_is_not_served() {
 }
 
 #[tokio::test]
-async fn another_key_opens_nothing_and_says_so() {
+async fn reports_a_wrong_key() {
     let bundle =
         json!({"namespaces": [{"name": "default"}], "secrets": [{"name": "s", "data": "hush"}]});
     let process = stored(bundle);
@@ -159,7 +159,7 @@ async fn another_key_opens_nothing_and_says_so() {
     let place = process.kill();
     let key = place.path().join("data/secret.key");
     let good = fs::read(&key).unwrap();
-    // Missing: nothing is put in its place.
+    // If the key is missing, no new one is created.
     fs::remove_file(&key).unwrap();
     let done = place.run(&["serve"]);
     assert_eq!(done.code, Some(1), "{}", done.stderr);
@@ -170,13 +170,13 @@ async fn another_key_opens_nothing_and_says_so() {
         done.stderr
     );
     assert!(!key.exists());
-    // Another one.
+    // With another key.
     fs::write(&key, "0".repeat(64)).unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
     let done = place.run(&["serve"]);
     assert_eq!(done.code, Some(1), "{}", done.stderr);
     assert!(
-        done.stderr.contains("cannot be read") && done.stderr.contains("give back"),
+        done.stderr.contains("cannot be read") && done.stderr.contains("put back"),
         "{}",
         done.stderr
     );

@@ -1,4 +1,4 @@
-//! Documents: versions, schemas, ends of life, and what becomes of them with what they are in.
+//! Tests of documents: versions, schemas, expiry, and deletion of their parents.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -23,12 +23,12 @@ async fn put_if(admin: SocketAddr, header: (&str, &str), data: Value) -> Reply {
 }
 
 #[tokio::test]
-async fn a_version_counts_writes_and_is_what_if_match_compares() {
+async fn versions_count_writes_and_are_used_by_if_match() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
     let before = ask(admin, "GET", "namespace/default", None, 200).await["revision"].clone();
     for version in 1..=3 {
-        // The same data is a write all the same.
+        // Writing the same data still counts as a write.
         let status = if version == 1 { 201 } else { 200 };
         let put = ask(admin, "PUT", DOC, Some(json!({"data": 1})), status).await;
         assert_eq!(put["version"], version);
@@ -50,7 +50,7 @@ async fn a_version_counts_writes_and_is_what_if_match_compares() {
         (&patched["version"], &patched["data"]),
         (&json!(5), &json!({"a": 1}))
     );
-    // A new one of the same id begins anew.
+    // A new document with the same id starts at version 1.
     ask(admin, "DELETE", DOC, None, 204).await;
     ask(admin, "DELETE", DOC, None, 404).await;
     assert_eq!(
@@ -61,13 +61,13 @@ async fn a_version_counts_writes_and_is_what_if_match_compares() {
         put_if(admin, ("If-None-Match", "*"), json!(2)).await.status,
         201
     );
-    // Documents make no revision.
+    // Documents do not create revisions.
     let newest = ask(admin, "GET", "revision?limit=1", None, 200).await;
     assert_eq!(newest["items"][0]["id"], before);
 }
 
 #[tokio::test]
-async fn what_does_not_fit_the_schema_is_told_by_its_pointers_and_not_written() {
+async fn rejects_data_that_does_not_match_the_schema() {
     let schema = json!({"type": "object", "required": ["n"], "additionalProperties": false,
         "properties": {"n": {"type": "integer"}, "list": {"items": {"maxLength": 2}}}});
     let gateway = gateway(json!({"schema": schema}));
@@ -88,7 +88,7 @@ async fn what_does_not_fit_the_schema_is_told_by_its_pointers_and_not_written() 
     let all = ask(admin, "GET", "document", None, 200).await;
     assert_eq!(all["items"].as_array().unwrap().len(), 1);
     assert_eq!(all["items"][0]["data"], json!({"n": 1}));
-    // Another schema counts from the next write on.
+    // A changed schema applies to later writes.
     let other = json!({"schema": {"type": "string"}});
     ask(admin, "PUT", "collection/default/col", Some(other), 200).await;
     ask(admin, "GET", DOC, None, 200).await;
@@ -96,7 +96,7 @@ async fn what_does_not_fit_the_schema_is_told_by_its_pointers_and_not_written() 
     ask(admin, "PUT", DOC, Some(json!({"data": "text"})), 200).await;
 }
 
-/// Asks until the answer has this status.
+/// Repeats the request until the response has this status.
 async fn until(admin: SocketAddr, path: &str, status: u16) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while super::told(admin, "GET", path, None).await.status != status {
@@ -106,12 +106,12 @@ async fn until(admin: SocketAddr, path: &str, status: u16) {
 }
 
 #[tokio::test]
-async fn a_document_goes_at_the_end_of_its_time_and_begins_anew() {
+async fn documents_expire_and_restart_at_version_1() {
     let gateway = gateway(json!({"ttl": "150ms"}));
     let admin = gateway.admin_addr();
     let put = ask(admin, "PUT", DOC, Some(json!({"data": 1})), 201).await;
     assert!(put["expires_at"].is_string(), "{put}");
-    // A write may say otherwise.
+    // A write may set another expiry.
     let far = json!({"data": 1, "expires_at": "2999-01-01T00:00:00Z"});
     let kept = ask(admin, "PUT", "document/default/col/kept", Some(far), 201).await;
     assert_eq!(kept["expires_at"], "2999-01-01T00:00:00Z");
@@ -126,7 +126,7 @@ async fn a_document_goes_at_the_end_of_its_time_and_begins_anew() {
     let past = json!({"data": 1, "expires_at": "2001-01-01T00:00:00Z"});
     let refused = ask(admin, "PUT", DOC, Some(past.clone()), 422).await;
     assert_eq!(pointers(&refused), ["/expires_at"]);
-    // In a bundle, which may be an old export, it is as good as none.
+    // In a bundle, which may be an old export, an expired document is ignored.
     let mut old = past;
     (old["collection"], old["id"]) = ("col".into(), "old".into());
     let applied = gateway.apply(json!({"documents": [old]})).await;
@@ -134,7 +134,7 @@ async fn a_document_goes_at_the_end_of_its_time_and_begins_anew() {
 }
 
 #[tokio::test]
-async fn what_holds_documents_goes_only_with_them() {
+async fn parents_of_documents_are_deleted_only_with_cascade() {
     let process = stored(json!({}));
     let admin = process.admin_addr();
     let bundle = json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}],
@@ -146,7 +146,7 @@ async fn what_holds_documents_goes_only_with_them() {
     let named =
         json!([{"kind": "document", "key": "n/col/a"}, {"kind": "document", "key": "n/col/b/ü"}]);
     assert_eq!(refused["referrers"], named);
-    // Pruning takes neither documents with it nor secrets, nor what holds them, and says so.
+    // Pruning deletes neither documents and secrets nor their parents, and reports this.
     let bare = json!({"namespaces": [{"name": "n"}]});
     for path in ["apply?prune=true&dry_run=true", "apply?prune=true"] {
         let kept = ask(admin, "POST", path, Some(bare.clone()), 200).await;
@@ -159,8 +159,8 @@ async fn what_holds_documents_goes_only_with_them() {
         let detail = warning["detail"].as_str().unwrap();
         assert!(detail.contains("it holds documents"), "{detail}");
     }
-    process.wait_for_line("pruning leaves a resource");
-    // One that a document of the bundle goes into stays, too.
+    process.wait_for_line("a resource was not deleted");
+    // A collection that is used by a document in the bundle also stays.
     let mut into = bare.clone();
     into["documents"] = bundle["documents"].clone();
     let kept = ask(admin, "POST", "apply?prune=true", Some(into), 200).await;
@@ -184,7 +184,7 @@ async fn what_holds_documents_goes_only_with_them() {
     ask(admin, "GET", "document/n/col/a", None, 404).await;
     let none = ask(admin, "GET", "document", None, 200).await;
     assert_eq!(none["items"], json!([]));
-    // What was there before is not there again with a new namespace of that name.
+    // A new namespace with the same name does not contain the old documents.
     ask(
         admin,
         "POST",
@@ -199,7 +199,7 @@ async fn what_holds_documents_goes_only_with_them() {
 }
 
 #[tokio::test]
-async fn of_writers_with_the_same_version_one_wins() {
+async fn one_of_several_writers_with_the_same_version_succeeds() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
     ask(admin, "PUT", DOC, Some(json!({"data": 0})), 201).await;
@@ -219,7 +219,7 @@ async fn of_writers_with_the_same_version_one_wins() {
 }
 
 #[tokio::test]
-async fn patches_that_ask_for_no_version_all_count() {
+async fn all_unconditional_patches_are_applied() {
     let gateway = gateway(json!({}));
     let admin = gateway.admin_addr();
     ask(admin, "PUT", DOC, Some(json!({"data": {}})), 201).await;
@@ -244,7 +244,7 @@ async fn patches_that_ask_for_no_version_all_count() {
 }
 
 #[tokio::test]
-async fn what_is_refused_to_a_module_is_logged_with_its_place() {
+async fn logs_store_errors_of_modules_with_positions() {
     let source = "import { collection } from 'dgate/state';\nexport async function requestHandler() {\n  await null;\n  \
         return await collection('ghost').put('a', 1);\n}\n";
     let process = stored(

@@ -1,4 +1,5 @@
-//! The ledger as a state machine: the same changesets make the same state and the same store, and none counts twice.
+//! Tests of the ledger as a state machine: the same changesets lead to the same state and storage, and each is applied
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -43,7 +44,7 @@ impl Copy {
             .apply(index, at(index).into(), change.clone(), options)
     }
 
-    /// All that is stored, but for the key of its digests.
+    /// The content of the store without the key for digests.
     fn all(&self) -> Vec<(String, Value)> {
         let mut all = Vec::new();
         let mut visit = |key: &[u8], value: &[u8]| {
@@ -76,7 +77,7 @@ fn cascade() -> Options {
     options
 }
 
-/// Changesets of all sorts, in order.
+/// Changesets of all kinds in order.
 fn changes() -> Vec<(ChangeSet, Options)> {
     let none = Options::default;
     let tagged = |tag: &str| json!({"services": [{"namespace": "n", "name": "s", "urls": ["http://a"], "tags": [tag]}]});
@@ -89,7 +90,7 @@ fn changes() -> Vec<(ChangeSet, Options)> {
         (document("a", json!({"n": 1})), none()),
         (document("b", json!([1, 2])), none()),
         (document("a", json!({"n": 1})), none()),
-        // Refused: it counts in no copy.
+        // This one is rejected on all machines.
         (document("a", json!(1)), {
             let mut o = none();
             o.if_match = Some(7);
@@ -99,14 +100,14 @@ fn changes() -> Vec<(ChangeSet, Options)> {
         (document("c", json!(null)), none()),
     ];
     all.extend((0..6).map(|n| (bundle(tagged(&n.to_string())), none())));
-    // All documents have expired by now, and go with the next writes.
+    // All documents have expired by now, and are removed with the next writes.
     all.push((document("d", json!("last")), none()));
     all.push((ChangeSet::delete(Key::namespace("o")), none()));
     all
 }
 
 #[test]
-fn the_same_changesets_make_the_same_state_and_store() {
+fn equal_changesets_lead_to_equal_state_and_storage() {
     let (a, b) = (Copy::new(), Copy::new());
     let empty = a.ledger.published().hash();
     for copy in [&a, &b] {
@@ -137,7 +138,7 @@ fn the_same_changesets_make_the_same_state_and_store() {
         .collect();
     assert_eq!(kept, [8, 7, 6]);
 
-    // What was applied changes nothing when it comes again, after a restart neither.
+    // Applying a changeset again has no effect, also after a restart.
     let before = a.all();
     for copy in [&a, &Copy::of(a.store.clone())] {
         for (index, (change, options)) in (1..).zip(&changes()) {
@@ -148,7 +149,7 @@ fn the_same_changesets_make_the_same_state_and_store() {
         assert_eq!(copy.ledger.published().hash(), one.hash());
     }
 
-    // And the two go on alike.
+    // Both machines continue in the same way.
     let gone = ChangeSet::delete(Key::namespace("n"));
     for copy in [&a, &b] {
         copy.apply(16, &gone, &cascade()).unwrap();
@@ -156,7 +157,7 @@ fn the_same_changesets_make_the_same_state_and_store() {
     assert_eq!(a.all(), b.all());
     assert_eq!(a.ledger.published().hash(), empty);
 
-    // One that is refused has had its turn.
+    // A rejected changeset also counts as applied.
     let refused = a.apply(17, &gone, &cascade());
     assert!(matches!(refused, Err(Rejection::NotFound(_))));
     assert_eq!(
@@ -166,7 +167,7 @@ fn the_same_changesets_make_the_same_state_and_store() {
 }
 
 #[test]
-fn of_sixteen_writers_with_one_version_one_wins_each_time() {
+fn one_of_sixteen_writers_with_the_same_version_succeeds() {
     let ledger = Arc::new(Ledger::in_memory().unwrap());
     let compiler = Compiler::new(Arc::default(), Globals::default());
     let control = Control::open(compiler, ledger).unwrap();
@@ -191,7 +192,7 @@ fn of_sixteen_writers_with_one_version_one_wins_each_time() {
 }
 
 #[test]
-fn writers_of_everything_at_once_leave_a_state_that_is_whole() {
+fn concurrent_writers_leave_a_consistent_state() {
     let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();
     control.apply(bundle(json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}]})), &Options::default()).unwrap();
     std::thread::scope(|scope| {
@@ -221,7 +222,7 @@ fn writers_of_everything_at_once_leave_a_state_that_is_whole() {
 }
 
 #[test]
-fn an_operation_on_what_another_one_took_away_is_refused_as_a_whole() {
+fn rejects_changesets_with_operations_on_deleted_resources() {
     let control = Control::new(Compiler::new(Arc::default(), Globals::default())).unwrap();
     control.apply(bundle(json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}]})), &Options::default()).unwrap();
     let before = control.state().hash();
@@ -236,7 +237,7 @@ fn an_operation_on_what_another_one_took_away_is_refused_as_a_whole() {
     assert_eq!(control.state().hash(), before);
 }
 
-/// A store whose disk can be made read-only, or fail.
+/// A store whose disk can become read-only or fail.
 struct Moody {
     store: MemoryStore,
     read_only: AtomicBool,
@@ -278,7 +279,7 @@ impl Store for Moody {
 }
 
 #[test]
-fn what_the_store_refuses_changes_nothing_and_what_is_not_durable_serves_nobody() {
+fn failed_writes_change_nothing_and_are_never_served() {
     let store = Arc::new(Moody {
         store: MemoryStore::new(),
         read_only: AtomicBool::new(false),

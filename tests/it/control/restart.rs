@@ -1,4 +1,4 @@
-//! After a restart and after `kill -9`: everything that was acknowledged, and nothing else.
+//! Tests after restarts and after `kill -9`: exactly the acknowledged changes must exist.
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
@@ -30,7 +30,7 @@ fn bundle() -> Value {
 }
 
 #[tokio::test]
-async fn all_of_it_is_there_after_a_restart() {
+async fn everything_exists_after_a_restart() {
     let mut process = stored(bundle());
     let admin = process.admin_addr();
     for n in 0..3 {
@@ -71,7 +71,7 @@ async fn all_of_it_is_there_after_a_restart() {
     process.signal("TERM");
     assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
 
-    // The configuration file is the same: what the Admin API changed since stays.
+    // The configuration file is unchanged, so changes through the Admin API stay.
     let process = again(process.kill());
     let after = read(process.admin_addr()).await;
     for (kind, (before, after)) in kinds.iter().zip(before.iter().zip(&after)) {
@@ -103,7 +103,7 @@ async fn all_of_it_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_a_kill_at_once() {
+async fn acknowledged_changes_survive_an_immediate_kill() {
     let mut process =
         stored(json!({"namespaces": [{"name": "default"}], "collections": [{"name": "col"}]}));
     for n in 1..=5 {
@@ -158,9 +158,9 @@ async fn what_was_acknowledged_survives_a_kill_at_once() {
 }
 
 #[tokio::test]
-async fn an_export_makes_the_same_state_elsewhere() {
+async fn an_export_creates_the_same_state_in_another_gateway() {
     let mut bundle = bundle();
-    // Sensitive fields are in no export, and digested with a key of each gateway.
+    // Exports contain no sensitive fields, and each gateway has its own key for their digests.
     for kind in ["secrets", "consumers"] {
         bundle.as_object_mut().unwrap().remove(kind);
     }
@@ -188,7 +188,7 @@ async fn an_export_makes_the_same_state_elsewhere() {
 }
 
 #[tokio::test]
-async fn as_many_revisions_are_kept_as_storage_history_says() {
+async fn keeps_the_configured_number_of_revisions() {
     let namespaces = json!({"namespaces": [{"name": "default"}]});
     let mut process = configured(namespaces, json!({"history": 3}));
     for round in 0..2 {
@@ -225,4 +225,61 @@ async fn as_many_revisions_are_kept_as_storage_history_says() {
         (&back["tags"], &back["revision"]),
         (&json!(["1.2"]), &json!(12))
     );
+}
+
+#[tokio::test]
+async fn revoked_keys_stay_revoked_if_the_next_file_is_invalid() {
+    let mut process = stored(json!({
+        "namespaces": [{"name": "default"}],
+        "consumers": [{"name": "guest"}, {"name": "ann", "credentials": [{"key": "leaked"}]}],
+        "routes": [{"name": "r", "paths": ["/**"], "plugins": [
+            {"name": "key-auth"}, {"name": "mock", "config": {"body": "orders"}},
+        ]}],
+    }));
+    for name in ["guest", "ann"] {
+        let path = format!("consumer/default/{name}");
+        ask(process.admin_addr(), "DELETE", &path, None, 204).await;
+    }
+    process.signal("TERM");
+    assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+    let place = process.kill();
+    let file = place.path().join("dgate.yaml");
+    let mut config: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    config["proxy"]["plugins"] = json!([{"name": "basic-auth", "config": {"anonymous": "guest"}}]);
+    place.write("dgate.yaml", &config.to_string());
+    let done = place.run(&["serve"]);
+    assert_eq!(done.code, Some(78), "{done:?}");
+    for part in ["proxy.plugins", "basic-auth", "`guest` does not exist"] {
+        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+    }
+}
+
+#[tokio::test]
+async fn demo_does_not_change_the_storage() {
+    let mut process = stored(json!({
+        "namespaces": [{"name": "default"}],
+        "routes": [{"name": "shop", "paths": ["/shop"], "plugins": [
+            {"name": "mock", "config": {"body": "the shop"}},
+        ]}],
+    }));
+    ask(
+        process.admin_addr(),
+        "PUT",
+        "namespace/kept",
+        Some(json!({})),
+        201,
+    )
+    .await;
+    process.signal("TERM");
+    assert_eq!(process.wait(PATIENCE), Some(0));
+    let mut demo = process.kill().serve(&["--demo"]);
+    demo.wait_for_line("the storage is not used");
+    assert_eq!(get(demo.addr(), "/users/7").await.status, 200);
+    ask(demo.admin_addr(), "GET", "namespace/kept", None, 404).await;
+    demo.signal("TERM");
+    assert_eq!(demo.wait(PATIENCE), Some(0));
+    let process = again(demo.kill());
+    assert_eq!(get(process.addr(), "/shop").await.text(), "the shop");
+    ask(process.admin_addr(), "GET", "namespace/kept", None, 200).await;
+    ask(process.admin_addr(), "GET", "namespace/demo", None, 404).await;
 }

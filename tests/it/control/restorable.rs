@@ -1,5 +1,5 @@
-//! What is taken can be given back: every export and backup is a bundle that its own gateway, an empty one and a
-//! configuration file take.
+//! Tests that every export and backup can be restored: in its own gateway, in an empty one, and from a configuration
+//! file.
 
 use dgate_tests::client::get;
 use dgate_tests::gateway::TestGateway;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{ask, pointers, stored};
 
-/// So many levels, the innermost value included.
+/// A value with this number of levels, including the innermost one.
 fn nested(levels: usize) -> Value {
     (1..levels).fold(json!(0), |inner, _| json!([inner]))
 }
@@ -27,7 +27,7 @@ export async function requestHandler(ctx) {
 }"#;
 
 #[tokio::test]
-async fn data_as_deep_as_is_taken_comes_back_from_every_export() {
+async fn restores_data_with_the_maximum_depth() {
     let gateway = TestGateway::start(json!({
         "namespaces": [{"name": "default"}],
         "collections": [{"name": "col"}],
@@ -74,7 +74,7 @@ async fn data_as_deep_as_is_taken_comes_back_from_every_export() {
     let export = ask(admin, "GET", "export", None, 200).await;
     let again = ask(admin, "POST", "apply", Some(export.clone()), 200).await;
     assert_eq!(again["changes"], json!([]));
-    // A configuration file has one level more around it.
+    // A configuration file adds one more level.
     let file = stored(export.clone());
     assert_eq!(
         ask(file.admin_addr(), "GET", "export", None, 200).await,
@@ -83,7 +83,7 @@ async fn data_as_deep_as_is_taken_comes_back_from_every_export() {
 }
 
 #[tokio::test]
-async fn documents_from_before_a_schema_come_back() {
+async fn restores_documents_older_than_the_schema() {
     let from = TestGateway::start(json!({
         "namespaces": [{"name": "default"}],
         "collections": [{"name": "col"}],
@@ -93,10 +93,10 @@ async fn documents_from_before_a_schema_come_back() {
     let schema = json!({"schema": {"type": "object"}});
     ask(admin, "PUT", "collection/default/col", Some(schema), 200).await;
     let export = ask(admin, "GET", "export", None, 200).await;
-    // To its own gateway it changes nothing.
+    // In its own gateway, the export changes nothing.
     let again = ask(admin, "POST", "apply", Some(export.clone()), 200).await;
     assert_eq!(again["changes"], json!([]));
-    // Elsewhere a document is looked at as any other, unless this is a restore.
+    // In another gateway, documents are validated unless this is a restore.
     let to = TestGateway::start(json!({}));
     let admin = to.admin_addr();
     let refused = ask(admin, "POST", "apply", Some(export.clone()), 422).await;
@@ -104,7 +104,7 @@ async fn documents_from_before_a_schema_come_back() {
     let path = "apply?bypass_document_validation=true";
     ask(admin, "POST", path, Some(export.clone()), 200).await;
     assert_eq!(ask(admin, "GET", "export", None, 200).await, export);
-    // Size and depth are no matter of a schema.
+    // Size and depth are always limited, independent of the schema.
     let deep = json!({"documents": [{"collection": "col", "id": "deep", "data": nested(57)}]});
     ask(admin, "POST", path, Some(deep), 422).await;
 }

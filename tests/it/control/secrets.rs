@@ -1,4 +1,4 @@
-//! Secrets and other sensitive fields: they reach whom they are for, stay over a rollback, and are nowhere else.
+//! Tests of secrets and other sensitive fields: they reach only their users, and survive a rollback.
 
 use std::path::Path;
 
@@ -14,12 +14,12 @@ use super::{again, ask, stored, told};
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct StampConfig {
-    /// What every answer carries.
+    /// The text that is added to every response.
     #[schemars(length(min = 1, max = 40))]
     text: String,
 }
 
-/// Puts its text into every answer.
+/// Adds its text to every response.
 struct Stamp(String);
 
 #[plugin]
@@ -57,7 +57,7 @@ async fn stamps(gateway: &TestGateway) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_changed_secret_reaches_plugins_with_the_next_request() {
+async fn changed_secrets_apply_to_the_next_request() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
     bundle["secrets"] = json!([{"name": "a", "data": "one"}, {"name": "b", "data": "two"}]);
@@ -91,7 +91,7 @@ async fn a_changed_secret_reaches_plugins_with_the_next_request() {
     )
     .await;
     assert_eq!(stamps(&gateway).await, ["r-2", "s-12", "n-1", "g-1"]);
-    // Without the data, what is stored stays.
+    // Without `data`, the stored value stays.
     ask(
         admin,
         "PUT",
@@ -102,7 +102,7 @@ async fn a_changed_secret_reaches_plugins_with_the_next_request() {
     .await;
     assert_eq!(stamps(&gateway).await, ["r-2", "s-12", "n-1", "g-1"]);
 
-    // Only the configuration file names it any more.
+    // Now only the configuration file refers to the secret.
     let none = json!({"plugins": []});
     ask(admin, "PATCH", "namespace/default", Some(none), 200).await;
     let service = json!({"plugins": stamp("s-${secret:b}")});
@@ -148,13 +148,13 @@ async fn a_changed_secret_reaches_plugins_with_the_next_request() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_secret_is_told_without_it() {
+async fn reports_errors_in_secrets_without_their_values() {
     let mut bundle = proxy_to("http://127.0.0.1:9");
     bundle["secrets"] = json!([{"name": "s", "data": "fine"}, {"name": "t", "data": "fine"}]);
     bundle["routes"][0]["plugins"] = stamp("${secret:s}-${secret:t}");
     let gateway = stamping(bundle, json!({"proxy": {"workers": 1}}));
     let admin = gateway.admin_addr();
-    // Too long for the schema, refused by the plugin, quoted, one that begins as another does.
+    // Values that are too long for the schema, rejected by the plugin, quoted, and with a common prefix.
     ask(
         admin,
         "PUT",
@@ -183,7 +183,7 @@ async fn what_is_wrong_with_a_secret_is_told_without_it() {
 }
 
 #[tokio::test]
-async fn no_part_of_a_secret_is_told_however_it_is_wrong() {
+async fn errors_contain_no_part_of_a_secret() {
     let gateway = TestGateway::start(json!({"namespaces": [{"name": "default"}], "secrets": [
         {"name": "long", "data": "hush".repeat(40)},
         {"name": "lines", "data": "hush1\nhush2("},
@@ -194,7 +194,7 @@ async fn no_part_of_a_secret_is_told_however_it_is_wrong() {
     let tls = json!({"client_cert": cert.cert.pem(), "client_key": "${secret:key}"});
     let at = "/routes/0/plugins/0/config";
     for (bundle, pointer) in [
-        // Of another type: the schema's to say.
+        // A value with another type, which the schema rejects.
         (
             plugin(
                 "concurrency-limit",
@@ -202,7 +202,7 @@ async fn no_part_of_a_secret_is_told_however_it_is_wrong() {
             ),
             format!("{at}/max_inflight"),
         ),
-        // A pattern, of which the plugin's error shows the lines.
+        // A pattern, because the plugin's error contains its lines.
         (
             plugin(
                 "cors",
@@ -225,14 +225,14 @@ async fn no_part_of_a_secret_is_told_however_it_is_wrong() {
         let refused = ask(admin, "POST", "apply", Some(bundle), 422).await;
         assert!(!refused.to_string().contains("12345678"), "{refused}");
     }
-    // What is wrong beside a secret is told as ever.
+    // Errors beside a secret are still reported.
     let config = json!({"allow_origins": ["${secret:long}"], "max_age": "soon"});
     let refused = ask(admin, "POST", "apply", Some(plugin("cors", config)), 422).await;
     assert!(refused.to_string().contains("soon"), "{refused}");
 }
 
 #[tokio::test]
-async fn the_key_of_a_service_may_be_a_secret() {
+async fn tls_keys_of_services_may_be_secrets() {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["gateway.test".to_owned()]).unwrap();
     let cert = params.self_signed(&key).unwrap().pem();
@@ -273,7 +273,7 @@ async fn the_key_of_a_service_may_be_a_secret() {
 }
 
 #[tokio::test]
-async fn a_plugin_that_no_route_has_is_checked_too_and_a_wrong_one_told_once() {
+async fn checks_unused_plugins_and_reports_errors_once() {
     let gateway = stamping(json!({}), json!({"proxy": {"workers": 1}}));
     let admin = gateway.admin_addr();
     let wrong = json!({"namespaces": [{"name": "n", "plugins": stamp("a b")}],
@@ -291,7 +291,7 @@ async fn a_plugin_that_no_route_has_is_checked_too_and_a_wrong_one_told_once() {
     assert_eq!(super::pointers(&refused), found);
 }
 
-/// Texts that are sensitive, and a bundle that has them in all kinds.
+/// Sensitive texts, and a bundle that contains them in all kinds of resources.
 fn sensitive() -> (Vec<String>, Value) {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["gateway.test".to_owned()]).unwrap();
@@ -341,9 +341,9 @@ fn assert_nowhere(texts: &[String], dir: &Path) {
 }
 
 #[tokio::test]
-async fn sensitive_fields_are_in_no_answer_log_or_file_and_stay_over_a_rollback() {
+async fn sensitive_fields_are_hidden_everywhere_and_survive_a_rollback() {
     let (texts, bundle) = sensitive();
-    // Through the Admin API alone: the configuration file would hold them.
+    // Only through the Admin API, because the configuration file would contain the texts.
     let process = stored(json!({"namespaces": [{"name": "default"}]}));
     let admin = process.admin_addr();
     let mut answers = Vec::new();
@@ -367,7 +367,7 @@ async fn sensitive_fields_are_in_no_answer_log_or_file_and_stay_over_a_rollback(
     .await;
     ask(admin, "DELETE", "consumer/default/c", None, 204).await;
     ask(admin, "DELETE", "domain/default/d", None, 204).await;
-    // Wrong beside something sensitive.
+    // Errors beside sensitive fields.
     let mut wrong = bundle;
     wrong["secrets"][0]["tags"] = json!(1);
     wrong["consumers"][0]["credentials"][1]["basic"]["usernam"] = json!("u");
@@ -412,8 +412,8 @@ async fn sensitive_fields_are_in_no_answer_log_or_file_and_stay_over_a_rollback(
     );
     assert_nowhere(&texts, &process.place().path().join("data"));
 
-    // The domain is back with its key: without one its certificate would not compile. So are the credentials: a
-    // state hash counts them. The secret is what it was before the rollback.
+    // The domain has its key again; otherwise its certificate would not compile. The credentials are restored too,
+    // because the hash of the state includes them. The secret keeps its value from before the rollback.
     let hash = super::state_hash(admin).await;
     ask(
         admin,
@@ -429,4 +429,29 @@ async fn sensitive_fields_are_in_no_answer_log_or_file_and_stay_over_a_rollback(
     let tags = ask(admin, "GET", "secret/default/s", None, 200).await;
     assert!(tags.get("tags").is_none(), "{tags}");
     assert_eq!(now, then["state_hash"].as_str().unwrap());
+}
+
+#[tokio::test]
+async fn dry_runs_of_read_only_clients_reveal_no_secrets() {
+    let secret = "pk-live-4711";
+    let process = dgate_tests::process::Process::start(json!({
+        "admin": {"watch_only": true},
+        "resources": {
+            "namespaces": [{"name": "default"}],
+            "secrets": [{"name": "payments", "data": secret}],
+        },
+    }));
+    let mock = json!({"name": "mock", "config": {}});
+    for name in ["${secret:payments}", "x-${secret:payments}"] {
+        for plugin in ["key-auth", "basic-auth", "jwt", "hmac-auth"] {
+            let plugin = json!({"name": plugin, "config": {"anonymous": name}});
+            let bundle =
+                json!({"routes": [{"name": "r", "paths": ["/r"], "plugins": [plugin, mock]}]});
+            let admin = process.admin_addr();
+            let told = told(admin, "POST", "apply?dry_run=true", Some(bundle)).await;
+            assert_eq!(told.status, 422, "{}", told.text());
+            assert!(!told.text().contains(secret), "{}", told.text());
+        }
+    }
+    assert!(!process.output().contains(secret));
 }

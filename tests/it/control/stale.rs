@@ -1,4 +1,4 @@
-//! A stored state that does not compile any more: an older revision serves, and everybody is told.
+//! Tests with a stored state that does not compile. An older revision is used, and this is reported.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::ask;
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct NoConfig {}
 
-/// Does nothing.
+/// A plugin without an effect.
 struct Passing;
 
 #[plugin]
@@ -33,6 +33,21 @@ impl Plugin for Passing {
     }
     async fn response_modifier(&self, _: &Exchange, res: Response) -> Flow<Response> {
         Ok(res)
+    }
+}
+
+/// A plugin that accepts any configuration.
+struct Other;
+
+#[plugin]
+impl Plugin for Other {
+    const NAME: &'static str = "other";
+    type Config = std::collections::BTreeMap<String, String>;
+    fn new(_: Self::Config, _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
+        Ok(req)
     }
 }
 
@@ -65,7 +80,7 @@ fn whole(url: &str) -> Value {
 }
 
 #[test]
-fn the_last_revision_that_compiles_serves_until_the_state_is_whole_again() {
+fn serves_the_last_valid_revision_until_the_state_is_fixed() {
     let store = Arc::new(MemoryStore::new());
     let control = open(&store, true);
     let options = Options::default();
@@ -85,7 +100,7 @@ fn the_last_revision_that_compiles_serves_until_the_state_is_whole_again() {
         "{stale}"
     );
     assert_eq!(control.snapshot().load().revision(), 1);
-    // The state is what is stored, and a change that does not mend it is refused.
+    // The state is unchanged, and a change that does not fix it is rejected.
     assert_eq!(
         (control.state().revision(), control.state().hash()),
         (3, hash)
@@ -101,7 +116,36 @@ fn the_last_revision_that_compiles_serves_until_the_state_is_whole_again() {
 }
 
 #[test]
-fn a_program_that_has_the_plugin_again_serves_all_of_it() {
+fn older_revisions_do_not_use_deleted_secrets() {
+    let store = Arc::new(MemoryStore::new());
+    let compiler = |known| {
+        let mut registry = Registry::default();
+        if known {
+            registry.add::<Passing>();
+        }
+        registry.add::<Other>();
+        Compiler::new(Arc::new(registry), Globals::default())
+    };
+    let open = |known| {
+        let ledger = Ledger::open(store.clone(), Codec::default(), 1000).unwrap();
+        Control::open(compiler(known), Arc::new(ledger)).unwrap()
+    };
+    let mut first = whole("http://a");
+    first["secrets"] = json!([{"name": "s", "data": "leaked"}]);
+    first["routes"][0]["plugins"] = json!([{"name": "other", "config": {"key": "${secret:s}"}}]);
+    let control = open(true);
+    for change in [
+        bundle(first),
+        bundle(route(json!([{"name": "passing", "config": {}}]))),
+        ChangeSet::delete(Key::new(Kind::Secret, "default", "s")),
+    ] {
+        control.apply(change, &Options::default()).unwrap();
+    }
+    assert_eq!(open(false).stale().unwrap().serving, 0);
+}
+
+#[test]
+fn serves_the_whole_state_after_the_plugin_is_back() {
     let store = Arc::new(MemoryStore::new());
     let mut bad = whole("http://a");
     bad["routes"][0]["plugins"] = json!([{"name": "passing", "config": {}}]);
@@ -109,7 +153,7 @@ fn a_program_that_has_the_plugin_again_serves_all_of_it() {
         .apply(bundle(bad), &Options::default())
         .unwrap();
     let control = open(&store, false);
-    // Not even the first one compiles: nothing serves, and the Admin API can mend it.
+    // Not even the first revision compiles, so nothing is served, and the state can be fixed through the Admin API.
     assert_eq!(control.stale().unwrap().serving, 0);
     assert_eq!(control.snapshot().load().revision(), 0);
     assert!(
@@ -122,7 +166,7 @@ fn a_program_that_has_the_plugin_again_serves_all_of_it() {
 }
 
 #[test]
-fn when_no_kept_revision_compiles_the_empty_one_serves() {
+fn serves_the_empty_revision_if_no_other_compiles() {
     let store = Arc::new(MemoryStore::new());
     let kept = || Ledger::open(store.clone(), Codec::default(), 2).unwrap();
     let control = Control::open(compiler(true), Arc::new(kept())).unwrap();
@@ -140,11 +184,11 @@ fn when_no_kept_revision_compiles_the_empty_one_serves() {
 }
 
 #[tokio::test]
-async fn readyz_tells_what_serves_and_why() {
+async fn readyz_reports_the_active_revision_and_the_reason() {
     let upstream = TestUpstream::echo();
     let dir = tempfile::tempdir().unwrap();
     let storage = json!({"storage": {"path": dir.path()}, "proxy": {"workers": 1}});
-    // A configuration file without resources: state is what the Admin API made it.
+    // The configuration file has no resources, so the state comes from the Admin API.
     let config = || loaded(json!({}), storage.clone());
     let first = TestGateway::serving(DGate::builder().plugin::<Passing>().loaded(config()));
     first.apply(whole(&upstream.url())).await;
@@ -183,7 +227,7 @@ async fn readyz_tells_what_serves_and_why() {
     assert_eq!(ready.json()["checks"]["configuration"], "ok");
 }
 
-/// A plugin whose config another release of it reads otherwise.
+/// A plugin whose configuration has another format in another release.
 macro_rules! release {
     ($name:ident, $config:ident, $ty:ty) => {
         #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -212,7 +256,7 @@ release!(First, FirstConfig, String);
 release!(Second, SecondConfig, u32);
 
 #[test]
-fn why_an_older_revision_serves_is_told_without_secrets() {
+fn reports_the_reason_without_secrets() {
     let store = Arc::new(MemoryStore::new());
     let open = |registry: Registry| {
         let ledger = Ledger::open(store.clone(), Codec::default(), 1000).unwrap();
@@ -233,4 +277,71 @@ fn why_an_older_revision_serves_is_told_without_secrets() {
     let stale = open(second).stale().unwrap();
     assert!(stale.reason.contains("`what`"), "{stale}");
     assert!(!stale.to_string().contains("hush"), "{stale}");
+}
+
+#[test]
+fn invalid_global_plugins_do_not_activate_old_revisions() {
+    let store = Arc::new(MemoryStore::new());
+    let open = |plugins: Value| {
+        let mut registry = Registry::default();
+        registry.add::<First>();
+        let ledger = Ledger::open(store.clone(), Codec::default(), 1000).unwrap();
+        let globals = Globals {
+            plugins: serde_json::from_value(plugins).unwrap(),
+            ..Globals::default()
+        };
+        Control::open(Compiler::new(Arc::new(registry), globals), Arc::new(ledger))
+    };
+    let control = open(json!([])).unwrap();
+    let options = Options::default();
+    control.apply(bundle(whole("http://a")), &options).unwrap();
+    // These errors affect every revision with a route, but not the empty one.
+    for plugins in [
+        json!([{"name": "released", "config": {"what": 1}}]),
+        json!([{"name": "released", "config": {"what": "${secret:gone}"}}]),
+        json!([{"name": "unknown", "config": {}}]),
+    ] {
+        let refused = open(plugins.clone()).err().unwrap().into_diagnostics();
+        assert_eq!(refused[0].pointer, "/proxy/plugins", "{plugins}");
+        let detail = &refused[0].detail;
+        assert!(
+            detail.contains("conflicts with the stored resources"),
+            "{detail}"
+        );
+    }
+    assert!(open(json!([])).unwrap().stale().is_none());
+}
+
+#[tokio::test]
+async fn older_revisions_use_the_current_credentials() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = json!({"storage": {"path": dir.path()}, "proxy": {"workers": 1}});
+    let config = || loaded(json!({}), storage.clone());
+    let consumer = |name: &str, key: &str| json!({"name": name, "credentials": [{"key": key}]});
+    let mock = json!({"name": "mock", "config": {}});
+    let guarded = json!({
+        "namespaces": [{"name": "default"}],
+        "consumers": [consumer("ann", "leaked"), consumer("bob", "old")],
+        "routes": [{"name": "r", "paths": ["/**"], "plugins": [{"name": "key-auth"}, mock]}],
+    });
+    let first = TestGateway::serving(DGate::builder().plugin::<Passing>().loaded(config()));
+    first.apply(guarded).await;
+    let mut changed = json!({"consumers": [consumer("bob", "new"), consumer("eve", "newest")]});
+    changed["routes"] = json!([{"name": "r", "paths": ["/**"], "plugins": [
+        {"name": "passing", "config": {}}, {"name": "key-auth"}, mock,
+    ]}]);
+    first.apply(changed).await;
+    let path = "/api/v1/consumer/default/ann";
+    assert_eq!(first.admin("DELETE", path, None).await.status, 204);
+    first.gateway().control().ledger().close().unwrap();
+    drop(first);
+
+    let second = TestGateway::serving(DGate::builder().loaded(config()));
+    let stale = second.gateway().control().stale().unwrap();
+    assert_eq!((stale.serving, stale.newest), (1, 3));
+    for (key, status) in [("leaked", 401), ("old", 401), ("new", 200), ("newest", 200)] {
+        let request = format!("GET / HTTP/1.1\r\nHost: a\r\napikey: {key}\r\n\r\n");
+        let answer = dgate_tests::client::ask(second.addr(), request).await;
+        assert_eq!(answer.status, status, "{key}");
+    }
 }

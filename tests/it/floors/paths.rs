@@ -1,7 +1,7 @@
-//! Reads paths from Rust text, for `floors`: not a parser, just enough of one to find every
-//! `crate::`, `super::` and `use` in code that rustfmt has seen.
+//! Finds paths in Rust code for `floors`. It is not a complete parser, but finds every `crate::`, `super::` and `use`
+//! in code that was formatted with rustfmt.
 
-/// Every path in the code that starts at a crate of ours or relative to a module, with its line.
+/// All paths that start with one of these crates or relative to a module, with their lines.
 pub(super) fn paths_in(code: &str) -> Vec<(Vec<String>, usize)> {
     let mut found = Vec::new();
     for start in ["crate", "self", "super", "dgate_core", "dgate"] {
@@ -21,7 +21,7 @@ pub(super) fn paths_in(code: &str) -> Vec<(Vec<String>, usize)> {
     found
 }
 
-/// The paths of a use tree at the start of `code`, each with its alias. A plain path is one too.
+/// The paths of the use tree at the start of `code`, with their aliases. A plain path is also a use tree.
 pub(super) fn use_tree(code: &str) -> Vec<(Vec<String>, Option<String>)> {
     fn walk<'a>(
         mut rest: &'a str,
@@ -76,7 +76,7 @@ pub(super) fn use_tree(code: &str) -> Vec<(Vec<String>, Option<String>)> {
     out
 }
 
-/// Where `word` stands alone in the code.
+/// The positions of `word` as a whole word.
 pub(super) fn words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word)
         .map(|(at, _)| at)
@@ -89,7 +89,7 @@ pub(super) fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The text with comments, strings and characters turned into spaces, line breaks kept.
+/// Replaces comments, strings and character literals with spaces, and keeps line breaks.
 pub(super) fn blanked(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
     let at = |i: usize| chars.get(i).copied().unwrap_or('\0');
@@ -129,7 +129,7 @@ pub(super) fn blanked(text: &str) -> String {
                     j + 1
                 }
             }
-            // A lifetime has no closing quote two characters on.
+            // A lifetime has no closing quote after the next character.
             ('\'', '\\') => (i + 3..chars.len())
                 .find(|j| at(*j) == '\'')
                 .map_or(i + 1, |j| j + 1),
@@ -151,7 +151,7 @@ pub(super) fn blanked(text: &str) -> String {
     out
 }
 
-/// Blanked code without the items under `#[cfg(test)]`: what only a test names is no arrow.
+/// Removes items with `#[cfg(test)]` from blanked code, because uses in tests are allowed.
 pub(super) fn without_tests(mut code: String) -> String {
     while let Some(start) = code.find("#[cfg(test)]") {
         let mut depth = 0;

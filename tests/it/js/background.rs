@@ -1,4 +1,4 @@
-//! Work beside an answer: `waitUntil`, clients that go away, promises that requests share.
+//! Tests of work besides the response: `waitUntil`, disconnects, and shared promises.
 
 use super::{gateway, local, problem};
 use dgate_tests::client::{Conn, get, poll_until};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn wait_until_goes_on_after_the_answer() {
+async fn wait_until_continues_after_the_response() {
     let (open, opened) = tokio::sync::watch::channel(false);
     let upstream = TestUpstream::with(move |req| {
         let mut opened = opened.clone();
@@ -38,7 +38,7 @@ async fn wait_until_goes_on_after_the_answer() {
     .await;
 }
 
-/// An upstream that answers with its path; below `/wait` only once it is told to.
+/// An upstream that responds with its path, but for `/wait` only after a signal.
 fn gated() -> (tokio::sync::watch::Sender<bool>, TestUpstream) {
     let (open, opened) = tokio::sync::watch::channel(false);
     let upstream = TestUpstream::with(move |req| {
@@ -53,8 +53,8 @@ fn gated() -> (tokio::sync::watch::Sender<bool>, TestUpstream) {
     (open, upstream)
 }
 
-/// A client that has sent half of its request's body, and the handler of a module that notes when it is gone:
-/// `?gone` tells.
+/// A client that has sent half of its request body. The module's handler records when the request ends, which `?gone`
+/// returns.
 async fn half(gateway: &TestGateway, path: &str) -> Conn {
     let mut conn = Conn::open(gateway.addr()).await;
     let head = format!("POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nx");
@@ -70,7 +70,7 @@ async fn says(gateway: &TestGateway, path: &str, wanted: &str) {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_does_not_fail_those_who_wait_for_the_same() {
+async fn shared_promises_survive_a_disconnect() {
     let (open, upstream) = gated();
     let source = "let shared, waiting = 0, gone = false;
         export const requestHandler = async (ctx) => {
@@ -103,9 +103,9 @@ async fn a_client_that_leaves_does_not_fail_those_who_wait_for_the_same() {
     assert_eq!(upstream.requests().len(), 1);
 }
 
-/// Else a module that keeps a promise in a global would wait for ever on what a client that is gone had begun.
+/// Otherwise, a module that stores a promise in a global would wait forever for an operation of a disconnected client.
 #[tokio::test]
-async fn what_a_client_alone_had_begun_is_rejected_when_it_leaves() {
+async fn rejects_operations_of_disconnected_clients() {
     let (open, upstream) = gated();
     let source = "let shared, ended = '';
         export const requestHandler = async (ctx) => {
@@ -129,9 +129,10 @@ async fn what_a_client_alone_had_begun_is_rejected_when_it_leaves() {
     drop(open);
 }
 
-/// What the end of a request causes in others is theirs: it may begin anew what has failed.
+/// The code that runs because another request has ended belongs to the waiting request, and may start the operation
+/// again.
 #[tokio::test]
-async fn those_who_waited_for_a_request_that_reached_a_limit_may_try_again() {
+async fn waiting_requests_can_retry_after_another_reached_a_limit() {
     let (open, upstream) = gated();
     let source = "let shared, waiting = 0;
         export const requestHandler = async (ctx) => {
@@ -177,7 +178,7 @@ async fn those_who_waited_for_a_request_that_reached_a_limit_may_try_again() {
 }
 
 #[tokio::test]
-async fn jobs_that_an_interrupted_request_leaves_to_others_run_for_them() {
+async fn pending_jobs_run_for_waiting_requests_after_an_interrupt() {
     let (_open, upstream) = gated();
     let source = "let open, waiting = 0;
         const gate = new Promise((resolve) => { open = resolve; });
@@ -205,7 +206,7 @@ async fn jobs_that_an_interrupted_request_leaves_to_others_run_for_them() {
 }
 
 #[tokio::test]
-async fn wait_until_goes_on_when_the_client_leaves_before_the_answer() {
+async fn wait_until_continues_after_an_early_disconnect() {
     let (open, upstream) = gated();
     let source = "let gone = false;
         export const requestHandler = async (ctx) => {
@@ -231,7 +232,7 @@ async fn wait_until_goes_on_when_the_client_leaves_before_the_answer() {
 }
 
 #[tokio::test]
-async fn two_thousand_fetches_at_once_bring_each_request_its_own_answers() {
+async fn two_thousand_concurrent_fetches_return_their_own_responses() {
     const CLIENTS: usize = 200;
     const EACH: usize = 10;
     let upstream = TestUpstream::with(|req| {

@@ -1,4 +1,4 @@
-//! What `ctx` says, and what a module says to the log.
+//! Tests of `ctx`, and of the log output of modules.
 
 use super::{bundle, gateway, problem};
 use dgate_tests::client::{ask, get};
@@ -7,7 +7,7 @@ use dgate_tests::upstream::{ClosedPort, TestUpstream};
 use serde_json::json;
 
 #[tokio::test]
-async fn a_context_knows_its_request() {
+async fn context_describes_the_request() {
     let upstream = TestUpstream::echo();
     let source = "export const responseModifier = (ctx) => {
             const seen = {
@@ -44,7 +44,7 @@ async fn a_context_knows_its_request() {
 }
 
 #[tokio::test]
-async fn an_error_handler_is_told_what_failed() {
+async fn error_handlers_get_the_error() {
     let closed = ClosedPort::new();
     let source = "export const requestModifier = (ctx) => { ctx.state.seen = [ctx.id]; if (ctx.query.has('throw')) { ctx.state.seen.push('thrown'); throw new TypeError('on purpose'); } };
         export const errorHandler = (ctx, error) => Response.json({ ...error, seen: ctx.state.seen.length, same: ctx.state.seen[0] === ctx.id, method: ctx.request.method, url: ctx.url.pathname }, { status: error.status });";
@@ -84,7 +84,7 @@ async fn an_error_handler_is_told_what_failed() {
 }
 
 #[tokio::test]
-async fn what_a_module_says_goes_to_the_log_with_its_place() {
+async fn logs_module_output_with_positions() {
     let source = "interface A { b: string }
 
         export const requestHandler = (ctx): string => {
@@ -108,12 +108,12 @@ async fn what_a_module_says_goes_to_the_log_with_its_place() {
     assert!(!answer.text().contains("in line 8"), "{}", answer.text());
     process.wait_for_line("in line 8");
     process.wait_for_line("talking.ts:8:");
-    // An unhandled rejection ends nothing.
+    // An unhandled rejection does not end the request.
     assert_eq!(get(process.addr(), "/talking/").await.status, 200);
 }
 
 #[tokio::test]
-async fn the_last_page_of_a_collection_has_null_for_the_next() {
+async fn the_last_page_of_a_collection_has_no_cursor() {
     let source = "import { collection } from 'dgate/state';
         export const requestHandler = async () => {
             const c = collection('c'), sizes = [];

@@ -1,4 +1,4 @@
-//! `fetch` and `fetchUpstream`: where they may go, and what becomes of redirects.
+//! Tests of `fetch` and `fetchUpstream`: allowed targets and redirects.
 
 use super::{gateway, local, problem};
 use dgate_tests::client::{Conn, get, poll_until};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Fetches `?to` and says how that ended.
+/// Fetches the URL in `?to` and returns the result.
 const FETCH: &str = "export const requestHandler = async (ctx) => {
     try {
         const res = await fetch(ctx.query.get('to'), { redirect: ctx.query.get('redirect') ?? 'follow', method: ctx.query.get('method') ?? 'GET', ...(ctx.query.has('body') && { body: ctx.query.get('body') }), headers: { authorization: 'secret', 'x-a': 'b', 'content-type': 'a/b' } });
@@ -21,7 +21,7 @@ fn net(hosts: &[&str]) -> Value {
     json!({"permissions": {"net": hosts}})
 }
 
-/// Answers `/to/<code>/<url>` with a redirect there, and echoes the rest.
+/// Responds to `/to/<code>/<url>` with a redirect, and echoes other requests.
 fn redirecting() -> TestUpstream {
     TestUpstream::with(|req| {
         let path = req.path().to_owned();
@@ -39,7 +39,7 @@ fn redirecting() -> TestUpstream {
 }
 
 #[tokio::test]
-async fn private_addresses_need_a_permission_under_every_name() {
+async fn private_addresses_need_a_permission_for_all_names() {
     let upstream = redirecting();
     let port = upstream.addr().port();
     let other = TestUpstream::echo();
@@ -62,6 +62,7 @@ async fn private_addresses_need_a_permission_under_every_name() {
             .await
             .json()
     };
+    // Only addresses of this machine, in case the check fails. The unit tests of `upstream::public` have the others.
     for host in [
         "127.0.0.1",
         "localhost",
@@ -73,13 +74,6 @@ async fn private_addresses_need_a_permission_under_every_name() {
         "[::ffff:127.0.0.1]",
         "[::]",
         "LOCALHOST.",
-        "10.0.0.1",
-        "169.254.169.254",
-        "192.168.0.1",
-        "172.16.0.1",
-        "[fe80::1]",
-        "[fd00::1]",
-        "100.64.0.1",
     ] {
         for module in ["default", "none", "other", "port"] {
             let seen = fetch(module, &format!("http://{host}:{port}/")).await;
@@ -127,14 +121,13 @@ async fn private_addresses_need_a_permission_under_every_name() {
 }
 
 #[tokio::test]
-async fn a_permitted_host_may_not_redirect_to_one_that_is_not() {
+async fn redirects_need_permissions_too() {
     let (upstream, other) = (redirecting(), TestUpstream::echo());
     let own = format!("127.0.0.1:{}", upstream.addr().port());
     let gateway = gateway(&[("m", FETCH, net(&[&own]))], None);
     for to in [
         other.url(),
         format!("http://localhost:{}/", other.addr().port()),
-        "http://169.254.169.254/".to_owned(),
         "file:///etc/passwd".to_owned(),
     ] {
         for code in [301, 302, 303, 307, 308] {
@@ -150,7 +143,7 @@ async fn a_permitted_host_may_not_redirect_to_one_that_is_not() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_as_browsers_do() {
+async fn follows_redirects_like_browsers() {
     let (upstream, other) = (redirecting(), redirecting());
     let gateway = gateway(&[("m", FETCH, local())], None);
     let fetch = async |query: &str| get(gateway.addr(), &format!("/m/?{query}")).await.json();
@@ -184,7 +177,7 @@ async fn redirects_are_followed_as_browsers_do() {
         );
         assert_eq!(seen["seen"]["authorization"], "secret");
     }
-    // Another origin is told nothing secret.
+    // Credentials are not sent to another origin.
     let seen = fetch(&format!("to={}/to/302/{}/end", upstream.url(), other.url())).await;
     assert_eq!(
         (&seen["seen"]["authorization"], &seen["seen"]["x-a"]),
@@ -218,9 +211,9 @@ async fn redirects_are_followed_as_browsers_do() {
     assert_eq!(upstream.requests().len(), before);
 }
 
-/// A body that became none may follow any redirect.
+/// After a POST has become a GET without a body, further redirects are possible.
 #[tokio::test]
-async fn a_second_redirect_after_a_post_is_followed_too() {
+async fn follows_a_second_redirect_after_a_post() {
     let upstream = redirecting();
     let gateway = gateway(&[("m", FETCH, local())], None);
     for (first, second) in [(303, 302), (301, 307), (302, 308)] {
@@ -237,8 +230,8 @@ async fn a_second_redirect_after_a_post_is_followed_too() {
 }
 
 #[tokio::test]
-async fn a_signal_ends_the_reading_of_an_answer_too() {
-    // The head and a part of the body, and nothing more.
+async fn signals_abort_reading_the_response() {
+    // Sends the head and a part of the body.
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf")
@@ -275,7 +268,7 @@ async fn a_signal_ends_the_reading_of_an_answer_too() {
 }
 
 #[tokio::test]
-async fn a_clone_of_an_answer_is_like_the_answer() {
+async fn cloned_responses_equal_the_original() {
     let upstream = redirecting();
     let source = "export const requestHandler = async (ctx) => {
         const answer = await fetch(ctx.query.get('to')), clone = answer.clone();
@@ -298,7 +291,7 @@ async fn a_clone_of_an_answer_is_like_the_answer() {
 }
 
 #[tokio::test]
-async fn a_hook_may_pick_its_services_own_addresses_and_public_ones_only() {
+async fn fetch_upstream_may_choose_only_service_urls_and_public_addresses() {
     let (service, other) = (TestUpstream::named("service"), TestUpstream::named("other"));
     let source = "export const fetchUpstream = (ctx) => ctx.query.get('pick');";
     let own = format!("127.0.0.1:{}", other.addr().port());
@@ -334,9 +327,10 @@ async fn a_hook_may_pick_its_services_own_addresses_and_public_ones_only() {
     }
 }
 
-/// All of them wait in one slot at once: the upstream answers none before it has them all.
+/// All requests wait in one slot at the same time, because the upstream responds only after it has received all of
+/// them.
 #[tokio::test]
-async fn two_thousand_requests_that_wait_for_a_fetch_each_get_their_own_answer() {
+async fn two_thousand_waiting_requests_get_their_own_responses() {
     const REQUESTS: usize = 2000;
     let waiting = Arc::new(tokio::sync::Barrier::new(REQUESTS));
     let upstream = TestUpstream::with(move |req| {
@@ -374,7 +368,7 @@ async fn two_thousand_requests_that_wait_for_a_fetch_each_get_their_own_answer()
 }
 
 #[tokio::test]
-async fn the_promise_of_fetch_tells_what_is_wrong_with_its_arguments() {
+async fn invalid_arguments_reject_the_promise_of_fetch() {
     let source = "export const requestHandler = async () => {
         const throws = { toString() { throw new RangeError(); } };
         const seen = [typeof fetch, fetch.name, fetch.length];
@@ -395,9 +389,9 @@ async fn the_promise_of_fetch_tells_what_is_wrong_with_its_arguments() {
     assert_eq!(seen, Value::from_iter(told.into_iter().chain(errors)));
 }
 
-/// The upstream answers none before it has them all.
+/// The upstream responds only after it has received all requests.
 #[tokio::test]
-async fn fetches_of_one_request_are_under_way_at_once() {
+async fn fetches_of_one_request_run_concurrently() {
     let waiting = Arc::new(tokio::sync::Barrier::new(5));
     let upstream = TestUpstream::with(move |req| {
         let (waiting, path) = (waiting.clone(), req.path().to_owned());
@@ -416,9 +410,9 @@ async fn fetches_of_one_request_are_under_way_at_once() {
     assert_eq!(seen, json!(["/1", "/2", "/3", "/4", "/5"]));
 }
 
-/// The second request has a fetch of its own, which is never answered.
+/// The second request has its own `fetch` without a response.
 #[tokio::test]
-async fn a_request_is_woken_by_the_fetch_of_another_one() {
+async fn requests_wake_up_for_shared_fetches() {
     let waiting = Arc::new(tokio::sync::Barrier::new(2));
     let upstream = TestUpstream::with(move |req| {
         let (waiting, first) = (waiting.clone(), req.path() == "/1");
@@ -452,7 +446,7 @@ async fn a_request_is_woken_by_the_fetch_of_another_one() {
     assert_eq!(first.await.unwrap(), second);
 }
 
-/// `{"a":1}` by gzip and as zlib has it, which HTTP calls deflate.
+/// `{"a":1}` in gzip and in the zlib format, which HTTP calls deflate.
 const CODED: [(&str, &[u8]); 2] = [
     (
         "gzip",
@@ -468,7 +462,7 @@ const CODED: [(&str, &[u8]); 2] = [
 ];
 
 #[tokio::test]
-async fn compressed_answers_are_read_as_what_they_are() {
+async fn decodes_compressed_responses() {
     let upstream = TestUpstream::with(|req| async move {
         let coding = req.path().trim_start_matches('/').to_owned();
         let found = CODED.iter().find(|(name, _)| *name == coding);
@@ -485,7 +479,7 @@ async fn compressed_answers_are_read_as_what_they_are() {
     let ask = async |query: String| {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send(format!(
-            "GET /m/?{query} HTTP/1.1\r\nHost: h\r\nAccept-Encoding: zstd, br, gzip\r\n\r\n"
+            "GET /m/?{query} HTTP/1.1\r\nHost: h\r\nAccept-Encoding: zstd, br, x-own\r\n\r\n"
         ))
         .await;
         conn.read_response().await
@@ -499,7 +493,7 @@ async fn compressed_answers_are_read_as_what_they_are() {
             (r#"{"a":1}"#, None)
         );
     }
-    // Another coding is the module's business.
+    // Other codings are passed to the module unchanged.
     let other = ask(format!("to={}/x-own&pass", upstream.url())).await;
     assert_eq!(
         (other.text().as_str(), other.header("content-encoding")),
@@ -509,6 +503,73 @@ async fn compressed_answers_are_read_as_what_they_are() {
     assert!(
         asked
             .iter()
-            .all(|r| r.header("accept-encoding") == Some("gzip"))
+            .all(|r| r.header("accept-encoding") == Some("zstd, br"))
     );
+}
+
+#[tokio::test]
+async fn errors_do_not_contain_paths_of_urls() {
+    let token = "wEbHoOk";
+    let say = |code: &str| format!("export const requestHandler = async (ctx) => {{ {code} }};");
+    let target = "export const fetchUpstream = () => 'http://127.0.0.1:9/x/wEbHoOk?a=b';";
+    let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let down = nowhere.local_addr().unwrap();
+    drop(nowhere);
+    let modules = [
+        (
+            "down",
+            say(&format!("await fetch('http://{down}/x/{token}?k={token}')")),
+            local(),
+        ),
+        (
+            "denied",
+            say(&format!("await fetch('http://{down}/x/{token}')")),
+            net(&[]),
+        ),
+        (
+            "bare",
+            say(&format!("await fetch('hooks.test/x/{token}')")),
+            local(),
+        ),
+        (
+            "request",
+            say(&format!("new Request('hooks.test/x/{token}')")),
+            local(),
+        ),
+        (
+            "url",
+            say(&format!("new URL('hooks.test/x/{token}')")),
+            local(),
+        ),
+        (
+            "redirect",
+            say(&format!("Response.redirect('hooks.test/{token}')")),
+            local(),
+        ),
+        ("target", target.to_owned(), local()),
+        ("gone", target.replace("?a=b", ""), local()),
+        ("elsewhere", target.replace("?a=b", ""), net(&[])),
+    ];
+    let modules: Vec<_> = (modules.iter())
+        .map(|(n, s, f)| (*n, s.as_str(), f.clone()))
+        .collect();
+    let service = TestUpstream::echo();
+    let process = dgate_tests::process::Process::start(json!({
+        "proxy": {"workers": 1, "expose_module_errors": true}, "log": {"level": "debug"},
+        "resources": super::bundle(&modules, Some(&service.url())),
+    }));
+    for (name, ..) in &modules {
+        let answer = get(process.addr(), &format!("/{name}/")).await;
+        let status = if *name == "gone" { 502 } else { 500 };
+        assert_eq!(answer.status, status, "{name}: {}", answer.text());
+        assert!(!answer.text().contains(token), "{name}: {}", answer.text());
+        process.wait_for_line(&format!("\"route\":\"{name}\""));
+    }
+    let output = process.output();
+    assert!(
+        output.contains(&format!("http://{down}")),
+        "the origin is told"
+    );
+    let told = output.lines().find(|line| line.contains(token));
+    assert_eq!(told, None);
 }

@@ -1,4 +1,4 @@
-//! A limit ends the invocation that passes it, and touches nobody else.
+//! Tests of limits. A limit ends only the invocation that exceeds it.
 
 use super::{gateway, local, metric, problem};
 use dgate_tests::client::{Conn, Reply, get, poll_until};
@@ -12,7 +12,7 @@ struct Case {
     name: &'static str,
     limits: Value,
     limit: &'static str,
-    /// What `?bad` does, in an async function.
+    /// The code that `?bad` runs in an async function.
     bad: &'static str,
 }
 
@@ -146,7 +146,7 @@ fn cases() -> Vec<Case> {
 }
 
 #[tokio::test]
-async fn a_limit_ends_its_own_invocation_only() {
+async fn limits_end_only_their_own_invocation() {
     let upstream = TestUpstream::echo();
     for Case {
         name,
@@ -173,8 +173,8 @@ async fn a_limit_ends_its_own_invocation_only() {
         let gateway = gateway(&[(&module, &source, fields)], None);
         let path = |query: &str| format!("/{module}/?{query}");
         let mut waiting = Vec::new();
-        // What waits in the slot goes on, except beside a request that ran out of their common memory, and
-        // within its own wall limit.
+        // Waiting requests in the slot continue, except if their common memory was exceeded, or after their own wall
+        // limit.
         if !matches!(limit, "memory" | "wall") {
             for n in 0..8 {
                 let mut conn = Conn::open(gateway.addr()).await;
@@ -193,7 +193,7 @@ async fn a_limit_ends_its_own_invocation_only() {
             metric(&gateway, "dgate_module_limit_exceeded_total", &words).await
         };
         let begun = Instant::now();
-        // The last chance to open the gate: a slot that was interrupted gets no new request.
+        // The last chance to open the gate, because an interrupted slot gets no new requests.
         let opens = if limit == "cpu" || limit == "stack" {
             "&opens=1"
         } else {
@@ -233,7 +233,7 @@ async fn a_limit_ends_its_own_invocation_only() {
 }
 
 #[tokio::test]
-async fn requests_that_wait_in_a_slot_survive_the_interrupt_of_another() {
+async fn waiting_requests_survive_the_interrupt_of_another() {
     let source = "import { sleep } from 'dgate'; let waiting = 0;
         export async function requestHandler(ctx) {
             if (ctx.query.has('bad')) for (;;);
@@ -269,7 +269,7 @@ async fn requests_that_wait_in_a_slot_survive_the_interrupt_of_another() {
     for _ in 0..3 {
         problem(&get(gateway.addr(), "/m/?bad").await, 500, "module_limit");
     }
-    // They are in a slot that takes no new request.
+    // They are in a slot that gets no new requests.
     assert_eq!(get(gateway.addr(), "/m/?count").await.text(), "0");
     open.send(true).unwrap();
     for (n, mut conn) in waiting.into_iter().enumerate() {
@@ -278,7 +278,7 @@ async fn requests_that_wait_in_a_slot_survive_the_interrupt_of_another() {
 }
 
 #[tokio::test]
-async fn time_in_which_a_module_waits_is_not_its_cpu_time() {
+async fn waiting_is_not_cpu_time() {
     let source = "import { sleep } from 'dgate';
         export async function requestHandler() { for (let i = 0; i < 60; i++) await sleep(5); return 'done'; }";
     let gateway = gateway(&[("m", source, json!({"limits": {"cpu": "50ms"}}))], None);
@@ -286,7 +286,7 @@ async fn time_in_which_a_module_waits_is_not_its_cpu_time() {
 }
 
 #[tokio::test]
-async fn globals_are_shared_unless_isolation_says_otherwise() {
+async fn globals_are_shared_depending_on_isolation() {
     let source = "let n = 0; export const requestHandler = async (ctx) => { if (ctx.query.has('bad')) for (;;); await null; return String(++n); };";
     let modules = [
         ("shared", source, json!({})),
@@ -313,7 +313,7 @@ async fn globals_are_shared_unless_isolation_says_otherwise() {
 }
 
 #[tokio::test]
-async fn globals_of_one_hook_of_a_request_are_there_in_the_next_with_isolation_request() {
+async fn request_isolation_shares_globals_between_hooks() {
     let source = "let n = 0; export const requestModifier = () => { n++; }; export const requestHandler = () => String(++n); export const responseModifier = (ctx) => { ctx.response.headers.set('x-n', ++n); };";
     let gateway = gateway(&[("m", source, json!({"isolation": "request"}))], None);
     for _ in 0..3 {
@@ -326,8 +326,8 @@ async fn globals_of_one_hook_of_a_request_are_there_in_the_next_with_isolation_r
 }
 
 #[tokio::test]
-async fn a_long_native_call_of_isolation_thread_stalls_no_worker() {
-    // Half a second or more that no interrupt reaches.
+async fn thread_isolation_does_not_block_workers() {
+    // A native call of at least half a second, which cannot be interrupted.
     let source = "export const requestHandler = () => { const a = []; a.length = 2e7; a.join(''); return 'joined'; };";
     let quick = "export const requestHandler = () => 'quick';";
     let fields = json!({"isolation": "thread", "limits": {"cpu": "30s", "memory": "256MiB"}});
@@ -355,7 +355,7 @@ async fn a_long_native_call_of_isolation_thread_stalls_no_worker() {
     );
 }
 
-/// Begins a request and says whether it has been answered.
+/// Starts a request. The handle shows whether it has a response.
 fn begin(addr: SocketAddr, path: &str) -> tokio::task::JoinHandle<Reply> {
     let request = format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n");
     tokio::spawn(async move {
@@ -365,7 +365,7 @@ fn begin(addr: SocketAddr, path: &str) -> tokio::task::JoinHandle<Reply> {
     })
 }
 
-/// Answers at once, or after seconds in a native call that no interrupt reaches.
+/// Responds immediately, or after some seconds in a native call that cannot be interrupted.
 const NATIVE: &str = "export const requestHandler = async (ctx) => {
     if (!ctx.query.has('up')) return 'quick';
     await (await fetch(ctx.query.get('up'))).text();
@@ -382,7 +382,7 @@ fn thread(wall: &str) -> Value {
 }
 
 #[tokio::test]
-async fn long_native_calls_of_isolation_thread_hold_up_no_thread_but_their_own() {
+async fn thread_isolation_blocks_only_its_own_thread() {
     let upstream = TestUpstream::echo();
     let modules = [
         ("long", NATIVE, thread("10m")),
@@ -403,9 +403,9 @@ async fn long_native_calls_of_isolation_thread_hold_up_no_thread_but_their_own()
     assert!(long.iter().all(|long| !long.is_finished()));
 }
 
-/// A connection lives on the thread that opened it.
+/// A connection depends on the thread that opened it.
 #[tokio::test]
-async fn nobody_else_waits_for_connections_of_a_thread_that_is_busy() {
+async fn busy_threads_do_not_block_connections_of_others() {
     let upstream = TestUpstream::echo();
     let fetches =
         "export const requestHandler = async (ctx) => (await fetch(ctx.query.get('up'))).status;";
@@ -426,7 +426,7 @@ async fn nobody_else_waits_for_connections_of_a_thread_that_is_busy() {
 }
 
 #[tokio::test]
-async fn the_wall_limit_ends_a_request_whose_thread_does_not_come_back() {
+async fn wall_limit_ends_requests_on_blocked_threads() {
     let upstream = TestUpstream::echo();
     let gateway = gateway(&[("long", NATIVE, thread("1s"))], None);
     let path = format!("/long/?up={}", upstream.url());
@@ -434,9 +434,9 @@ async fn the_wall_limit_ends_a_request_whose_thread_does_not_come_back() {
     problem(&answer, 500, "module_limit");
 }
 
-// The process is waited for by the thread.
+// The thread of the test waits for the process.
 #[tokio::test(flavor = "multi_thread")]
-async fn long_entries_are_reported_while_they_last_and_measured() {
+async fn reports_and_measures_long_entries() {
     let module = json!({
         "name": "busy",
         "source": "export const requestHandler = (ctx) => { for (;;); };",
@@ -448,11 +448,11 @@ async fn long_entries_are_reported_while_they_last_and_measured() {
         "routes": [{"name": "busy", "paths": ["/**"], "modules": ["busy"]}],
     }}));
     let busy = begin(process.addr(), "/");
-    let line = process.wait_for_line("keeps its thread");
+    let line = process.wait_for_line("blocks its thread");
     assert!(line.contains("busy") && line.contains("default"), "{line}");
     assert!(!busy.is_finished());
     problem(&busy.await.unwrap(), 500, "module_limit");
-    process.wait_for_line("reached its limit `cpu`");
+    process.wait_for_line("exceeded its limit `cpu`");
     process.wait_for_line("at requestHandler (busy.ts:1:");
     let metrics = get(process.admin_addr(), "/metrics").await.text();
     let measured = metrics.lines().any(|line| {
@@ -462,8 +462,8 @@ async fn long_entries_are_reported_while_they_last_and_measured() {
 }
 
 #[tokio::test]
-async fn a_new_engine_is_made_beside_the_worker() {
-    // Takes most of the second that it may.
+async fn creates_new_engines_outside_the_worker() {
+    // Takes most of the allowed second.
     let slow = "const begun = Date.now(); while (Date.now() - begun < 700);
         export const requestHandler = (ctx) => { if (ctx.query.has('bad')) for (;;); return 'slow'; };";
     let quick = "export const requestHandler = () => 'quick';";
@@ -480,4 +480,71 @@ async fn a_new_engine_is_made_beside_the_worker() {
     }
     assert!(!next.is_finished());
     assert_eq!(next.await.unwrap().text(), "slow");
+}
+
+/// Stores the object that `?how` selects in a list that is never cleared.
+const HOARDS: &str = "const kept = [], page = () => 'x'.repeat(2 << 20);
+const make = {
+    response: () => new Response(page()),
+    bytes: () => new Response(new TextEncoder().encode(page())),
+    json: () => Response.json({ page: page() }),
+    request: () => new Request('http://a.test', { method: 'POST', body: page() }),
+    clone: () => new Response(page()).clone(),
+    again: () => new Request(new Request('http://a.test', { method: 'POST', body: page() })),
+    stream: () => { const made = new Response(page()); made.body; return made; },
+    read: async (ctx) => { await ctx.request.text(); return ctx.request; },
+};
+export const requestHandler = async (ctx) => {
+    kept.push(await make[ctx.query.get('how')](ctx));
+    return String(kept.length);
+};";
+
+#[tokio::test]
+async fn stored_bodies_count_as_memory() {
+    let limits = json!({"limits": {"memory": "16MiB", "cpu": "5s"}});
+    for how in [
+        "response", "bytes", "json", "request", "clone", "again", "stream",
+    ] {
+        let gateway = gateway(&[("m", HOARDS, limits.clone())], None);
+        let mut answered = 0;
+        let ended = loop {
+            let answer = get(gateway.addr(), &format!("/m/?how={how}")).await;
+            match answer.status {
+                200 => answered += 1,
+                _ => break answer,
+            }
+            assert!(answered < 10, "{how}: 20 MiB are kept");
+        };
+        problem(&ended, 500, "module_limit");
+        assert!(answered > 2, "{how}: {answered}");
+        // There is a new engine without the stored objects.
+        let next = get(gateway.addr(), &format!("/m/?how={how}")).await;
+        assert_eq!((next.status, next.text().as_str()), (200, "1"), "{how}");
+    }
+}
+
+#[tokio::test]
+async fn stored_requests_do_not_hold_their_body() {
+    let limits = json!({"limits": {"memory": "16MiB", "cpu": "5s"}});
+    let process = Process::start(json!({
+        "proxy": {"workers": 1},
+        "resources": super::bundle(&[("m", HOARDS, limits)], None),
+    }));
+    let body = "x".repeat(2 << 20);
+    let post = async || {
+        let head = "POST /m/?how=read HTTP/1.1\r\nHost: a\r\nConnection: close\r\n";
+        let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        dgate_tests::client::ask(process.addr(), request)
+            .await
+            .status
+    };
+    for _ in 0..5 {
+        assert_eq!(post().await, 200);
+    }
+    let before = process.status_kib("VmRSS");
+    for _ in 0..50 {
+        assert_eq!(post().await, 200);
+    }
+    let grown = process.status_kib("VmRSS").saturating_sub(before) / 1024;
+    assert!(grown < 50, "{grown} MiB more after 50 requests of 2 MiB");
 }

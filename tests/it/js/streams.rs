@@ -1,5 +1,5 @@
-//! Streams that a module makes: who receives one sees its end, or that it was broken off; who makes one learns when
-//! nobody receives it any more.
+//! Tests of streams from modules. A receiver sees either the end or an error, and the module is informed when
+//! the receiver disconnects.
 
 use super::{gateway, problem};
 use dgate_tests::client::{Cause, Conn, ask, get, poll_until};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Gives three chunks, and then does what `?then` says.
+/// Sends three chunks, and then does what `?then` says.
 const SOURCE: &str = "const text = new TextEncoder();
     const chunks = (then) => {
         let n = 0;
@@ -30,7 +30,7 @@ const SOURCE: &str = "const text = new TextEncoder();
         if (ctx.request.method === 'GET') return new Response(chunks(ctx.query.get('then')), ctx.response);
     };";
 
-/// What a stream does after its chunks, and the limits of the module.
+/// The behaviour of a stream after its chunks, and the limits of the module.
 fn broken() -> [(&'static str, Value); 3] {
     [
         ("loop", json!({})),
@@ -40,7 +40,7 @@ fn broken() -> [(&'static str, Value); 3] {
 }
 
 #[tokio::test]
-async fn a_response_that_a_module_could_not_finish_does_not_look_whole() {
+async fn unfinished_module_responses_do_not_look_complete() {
     let upstream = TestUpstream::echo();
     let whole = gateway(&[("m", SOURCE, json!({}))], Some(&upstream.url()));
     assert_eq!(get(whole.addr(), "/m/").await.text(), "part".repeat(3));
@@ -61,7 +61,7 @@ async fn a_response_that_a_module_could_not_finish_does_not_look_whole() {
 }
 
 #[tokio::test]
-async fn an_upload_that_a_module_could_not_finish_does_not_look_whole() {
+async fn unfinished_module_uploads_do_not_look_complete() {
     let post = |then: &str| {
         format!("POST /m/?then={then} HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx")
     };
@@ -88,9 +88,9 @@ async fn an_upload_that_a_module_could_not_finish_does_not_look_whole() {
     }
 }
 
-/// Sources run when nobody holds the objects any more that they are taken out of.
+/// The source of a stream runs only after the borrows of the objects that provided it have ended.
 #[tokio::test]
-async fn the_source_of_a_stream_may_use_the_context_and_its_own_response() {
+async fn stream_sources_may_use_the_context_and_the_response() {
     let upstream = TestUpstream::echo();
     let source = "const text = new TextEncoder();
         async function* lines(ctx, own) {
@@ -114,8 +114,8 @@ async fn the_source_of_a_stream_may_use_the_context_and_its_own_response() {
 }
 
 #[tokio::test]
-async fn a_stream_is_cancelled_when_its_client_leaves() {
-    // It waits for nothing that would come: only the client's leaving can wake it.
+async fn cancels_streams_of_disconnected_clients() {
+    // Nothing else can wake this stream, only the disconnect.
     let source = "let cancelled = '';
         export const requestHandler = (ctx) => {
             if (ctx.query.has('cancelled')) return cancelled;
@@ -137,7 +137,7 @@ async fn a_stream_is_cancelled_when_its_client_leaves() {
 }
 
 #[tokio::test]
-async fn a_stream_goes_on_with_what_another_request_has_told_it() {
+async fn streams_can_wait_for_other_requests() {
     let source = "import { sleep } from 'dgate';
         const text = new TextEncoder();
         let waiting = [];
@@ -171,7 +171,7 @@ async fn a_stream_goes_on_with_what_another_request_has_told_it() {
 }
 
 #[tokio::test]
-async fn a_hook_that_throws_has_told_others_what_it_told_them() {
+async fn promises_resolved_before_an_exception_stay_resolved() {
     let source = "let open;
         const gate = new Promise((resolve) => { open = resolve; });
         export const requestHandler = (ctx) => {

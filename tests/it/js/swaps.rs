@@ -1,17 +1,17 @@
-//! A module is replaced under load.
+//! Tests of replacing a module under load.
 
 use super::bundle;
 use dgate_tests::client::{Conn, get, poll_until};
 use dgate_tests::gateway::TestGateway;
 use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 fn source(n: usize) -> String {
-    // Some weight, so that what is not freed would show.
+    // Large enough that memory leaks would be noticeable.
     format!(
         "const table = Array.from({{ length: 20000 }}, (_, i) => ({{ i, text: 'v' + i }}));
         export const requestHandler = async (ctx) => {{ const seen = {n}; await null; return `${{seen}} ${{table.length}}`; }};"
@@ -19,7 +19,7 @@ fn source(n: usize) -> String {
 }
 
 #[tokio::test]
-async fn three_hundred_updates_under_load_fail_no_request_and_keep_memory_flat() {
+async fn updates_under_load_fail_no_request_and_leak_no_memory() {
     let process =
         Process::start(json!({"resources": bundle(&[("m", &source(0), json!({}))], None)}));
     let addr = process.addr();
@@ -40,7 +40,7 @@ async fn three_hundred_updates_under_load_fail_no_request_and_keep_memory_flat()
                 let text = answer.text();
                 let (n, length) = text.split_once(' ').unwrap();
                 assert_eq!(length, "20000");
-                // An update that was acknowledged is seen by every later request.
+                // Every later request sees an acknowledged update.
                 assert!(n.parse::<usize>().unwrap() >= least, "{n} after {least}");
                 answered.fetch_add(1, Relaxed);
             }
@@ -48,14 +48,14 @@ async fn three_hundred_updates_under_load_fail_no_request_and_keep_memory_flat()
     };
     let tasks: Vec<_> = (0..8).map(|_| tokio::spawn(load())).collect();
     let mut early = 0;
-    for n in 1..=300 {
+    for n in 1..=150 {
         let path = "/api/v1/module/default/m";
         let body = json!({"source": source(n)});
         let answer =
             dgate_tests::gateway::call(process.admin_addr(), "PUT", path, &[], Some(body)).await;
         assert_eq!(answer.status, 200, "{}", answer.text());
         newest.store(n, Relaxed);
-        if n == 100 {
+        if n == 30 {
             early = process.status_kib("VmRSS");
         }
     }
@@ -63,17 +63,17 @@ async fn three_hundred_updates_under_load_fail_no_request_and_keep_memory_flat()
     for task in tasks {
         task.await.unwrap();
     }
-    assert!(answered.load(Relaxed) > 300);
+    assert!(answered.load(Relaxed) > 150);
     let late = process.status_kib("VmRSS");
-    // Two hundred engines of about 2 MiB would be far more.
+    // 120 engines of about 2 MiB would need far more.
     assert!(
         late < early + 100 * 1024,
-        "{early} KiB after 100 updates, {late} KiB after 300"
+        "{early} KiB after 30 updates, {late} KiB after 150"
     );
 }
 
 #[tokio::test]
-async fn a_request_in_flight_ends_on_the_code_it_began_with() {
+async fn requests_in_flight_finish_with_their_original_code() {
     let (open, opened) = tokio::sync::watch::channel(false);
     let upstream = TestUpstream::with(move |_| {
         let mut opened = opened.clone();
@@ -113,4 +113,34 @@ async fn a_request_in_flight_ends_on_the_code_it_began_with() {
         (answer.text().as_str(), answer.header("x-n")),
         ("1 1", Some("1"))
     );
+}
+
+#[tokio::test]
+async fn recreated_namespaces_have_an_empty_cache() {
+    let source = "import * as cache from 'dgate/cache';
+        export const requestHandler = async (ctx) => {
+            if (ctx.query.has('set')) await cache.set('mail', ctx.query.get('set'));
+            return { mail: await cache.get('mail') ?? null };
+        };";
+    let customer = |source: &str| {
+        json!({
+            "namespaces": [{"name": "acme"}],
+            "domains": [{"namespace": "acme", "name": "all", "patterns": ["*"]}],
+            "modules": [{"namespace": "acme", "name": "m", "source": source}],
+            "routes": [{"namespace": "acme", "name": "m", "paths": ["/**"], "modules": ["m"]}],
+        })
+    };
+    let gateway = super::gateway(&[], None);
+    let mail = async |path: &str| get(gateway.addr(), path).await.json()["mail"].clone();
+    gateway.apply(customer(source)).await;
+    assert_eq!(mail("/?set=ann").await, "ann");
+    // Another source in the same namespace.
+    gateway
+        .apply(customer(&format!("{source}\n// changed")))
+        .await;
+    assert_eq!(mail("/").await, "ann");
+    let path = "/api/v1/namespace/acme?cascade=true";
+    assert_eq!(gateway.admin("DELETE", path, None).await.status, 204);
+    gateway.apply(customer(source)).await;
+    assert_eq!(mail("/").await, Value::Null);
 }

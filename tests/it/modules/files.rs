@@ -1,4 +1,4 @@
-//! Sources in files: `source_file`, `dgate check`, and SIGHUP.
+//! Tests of sources in files: `source_file`, `dgate check` and SIGHUP.
 
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Done, Place};
@@ -22,7 +22,7 @@ fn said(done: &Done, code: i32, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_source_file_is_read_beside_the_configuration_and_again_at_sighup() {
+async fn reads_source_files_at_the_start_and_on_sighup() {
     let place = Place::new()
         .file(
             "conf/dgate.yaml",
@@ -39,18 +39,18 @@ async fn a_source_file_is_read_beside_the_configuration_and_again_at_sighup() {
     let changed = format!("// another one\n{HANDLER}");
     process.place().write("conf/modules/fn.ts", &changed);
     process.signal("HUP");
-    process.wait_for_line("read again");
+    process.wait_for_line("configuration file reloaded");
     assert_eq!(source().await, changed);
-    // A broken one is refused with its place, and the old one stays.
+    // An invalid file is rejected with its position, and the old module stays active.
     process.place().write("conf/modules/fn.ts", BROKEN);
     process.signal("HUP");
-    let line = process.wait_for_line("is refused");
+    let line = process.wait_for_line("the old configuration stays active");
     assert!(line.contains("conf/modules/fn.ts:2:"), "{line}");
     assert_eq!(source().await, changed);
 }
 
 #[test]
-fn what_is_wrong_with_a_source_file_is_said_at_its_place() {
+fn reports_errors_of_source_files_with_positions() {
     let place = Place::new()
         .file("fn.ts", HANDLER)
         .file("conf/big.ts", &"x".repeat(1024 * 1024 + 1));
@@ -85,7 +85,7 @@ fn what_is_wrong_with_a_source_file_is_said_at_its_place() {
 }
 
 #[test]
-fn a_fault_in_a_module_is_said_at_its_line() {
+fn reports_errors_in_modules_with_lines() {
     let block = format!(
         "      source: |\n{}",
         BROKEN
@@ -102,7 +102,7 @@ fn a_fault_in_a_module_is_said_at_its_line() {
         )
         .file("quoted.yaml", &config("      source: \"//\\nconst = 1\"\n"))
         .file("fn.ts", BROKEN);
-    // `source: |` stands in the line after the name, and its second line two further down.
+    // `source: |` is in the line after the name, and its second line is two lines further down.
     let inline = format!("inline.yaml:{}:", NEXT + 3);
     let quoted = format!("quoted.yaml:{}:15: ", NEXT + 1);
     for (file, parts) in [
@@ -117,7 +117,7 @@ fn a_fault_in_a_module_is_said_at_its_line() {
 }
 
 #[test]
-fn a_module_file_is_checked_with_those_beside_it() {
+fn checks_module_files_with_their_imports() {
     let place = Place::new()
         .file(
             "src/main.ts",
@@ -153,7 +153,7 @@ fn a_module_file_is_checked_with_those_beside_it() {
 }
 
 #[test]
-fn a_source_keeps_what_looks_like_a_variable() {
+fn keeps_variable_syntax_in_sources() {
     let place = Place::new().file(
         "dgate.yaml",
         &config("      source: 'export const requestHandler = (ctx) => `hello ${ctx}`;'\n"),

@@ -1,4 +1,4 @@
-//! An authority of the test's own, and clients that trust it and say what they were shown.
+//! A certificate authority for tests, and clients that trust it and record the server's certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,41 +16,64 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore};
+use tokio_rustls::rustls::{ClientConfig, HandshakeKind, RootCertStore, ServerConfig};
 
 /// A certificate authority.
-pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate with its key.
-pub(super) struct Issued {
-    pub(super) cert: String,
-    pub(super) key: String,
-    pub(super) der: CertificateDer<'static>,
+pub(crate) struct Issued {
+    pub(crate) cert: String,
+    pub(crate) key: String,
+    pub(crate) der: CertificateDer<'static>,
     secret: PrivateKeyDer<'static>,
 }
 
+impl Issued {
+    /// The configuration of a server with this certificate.
+    pub(crate) fn server(self) -> Arc<ServerConfig> {
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![self.der], self.secret);
+        Arc::new(config.unwrap())
+    }
+}
+
 impl Authority {
-    pub(super) fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    pub(super) fn pem(&self) -> String {
+    pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }
 
+    /// The authority's own certificate, to use as a client certificate.
+    pub(crate) fn itself(&self) -> Issued {
+        let key = self.0.key();
+        Issued {
+            cert: self.0.pem(),
+            key: key.serialize_pem(),
+            der: self.0.der().clone(),
+            secret: PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
+        }
+    }
+
     /// A certificate for these host names.
-    pub(super) fn issue(&self, names: &[&str]) -> Issued {
+    pub(crate) fn issue(&self, names: &[&str]) -> Issued {
         self.sign(
             CertificateParams::new(names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>())
                 .unwrap(),
         )
     }
 
-    /// One that expired long ago.
-    pub(super) fn expired(&self, name: &str) -> Issued {
+    /// An expired certificate.
+    pub(crate) fn expired(&self, name: &str) -> Issued {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(2001, 1, 1);
         params.not_after = rcgen::date_time_ymd(2002, 1, 1);
@@ -58,7 +81,7 @@ impl Authority {
     }
 
     /// A certificate for a client.
-    pub(super) fn client(&self, name: &str) -> Issued {
+    pub(crate) fn client(&self, name: &str) -> Issued {
         let mut params = CertificateParams::new([]).unwrap();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params
@@ -80,8 +103,8 @@ impl Authority {
         }
     }
 
-    /// The configuration of a client that trusts this authority, and shows a certificate if it has one.
-    pub(super) fn config(&self, shows: Option<&Issued>) -> Arc<ClientConfig> {
+    /// The configuration of a client that trusts this authority, with an optional client certificate.
+    pub(crate) fn config(&self, shows: Option<&Issued>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
         let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
@@ -99,16 +122,16 @@ impl Authority {
 }
 
 /// A connection over TLS.
-pub(super) struct Client {
+pub(crate) struct Client {
     send: http1::SendRequest<Empty<Bytes>>,
-    /// What the server showed.
-    pub(super) shown: CertificateDer<'static>,
-    pub(super) resumed: bool,
+    /// The certificate of the server.
+    pub(crate) shown: CertificateDer<'static>,
+    pub(crate) resumed: bool,
 }
 
 impl Client {
-    /// Connects, and asks for `name`.
-    pub(super) async fn open(
+    /// Connects with the server name `name`.
+    pub(crate) async fn open(
         addr: SocketAddr,
         config: &Arc<ClientConfig>,
         name: &str,
@@ -130,8 +153,8 @@ impl Client {
         })
     }
 
-    /// One request, and the status and text of its answer.
-    pub(super) async fn get(&mut self, host: &str) -> hyper::Result<(u16, HeaderMap, String)> {
+    /// Sends a request. Returns the status, headers and text of the response.
+    pub(crate) async fn get(&mut self, host: &str) -> hyper::Result<(u16, HeaderMap, String)> {
         let request = Request::get("/").header("host", host);
         let request = request.body(Empty::new()).unwrap();
         let (head, body) = self.send.send_request(request).await?.into_parts();

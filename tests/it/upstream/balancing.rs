@@ -1,4 +1,4 @@
-//! Which endpoint a request goes to, under each policy.
+//! Tests of the load balancing policies.
 
 use dgate_core::Exchange;
 use dgate_core::exchange::{Client, Identity};
@@ -26,7 +26,7 @@ fn counts(origins: &[TestUpstream]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn random_uses_all_in_proportion() {
+async fn random_uses_endpoints_by_weight() {
     let origins = named(2);
     let upstream = Upstream::builder()
         .load_balancer(LoadBalancerConfig::new(Balancing::Random))
@@ -37,13 +37,13 @@ async fn random_uses_all_in_proportion() {
     for _ in 0..200 {
         text(send(&upstream, get("/")).await.unwrap()).await;
     }
-    // 150 on average; 110 is more than six standard deviations away.
+    // The average is 150, and 110 is more than six standard deviations away.
     let counts = counts(&origins);
     assert!((110..190).contains(&counts[0]), "{counts:?}");
 }
 
 #[tokio::test]
-async fn least_request_goes_where_less_is_under_way_until_the_body_has_ended() {
+async fn least_request_counts_until_the_body_has_ended() {
     let endless = TestUpstream::with(|_| async {
         let answer = http::Response::builder().header("x-endless", "1");
         let body = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
@@ -65,7 +65,7 @@ async fn least_request_goes_where_less_is_under_way_until_the_body_has_ended() {
         }
     }
     assert_eq!((held.len(), quick.requests().len()), (1, 39));
-    // Given up, it counts no longer.
+    // Dropped responses no longer count.
     held.clear();
     for _ in 0..40 {
         let answer = send(&upstream, get("/")).await.unwrap();
@@ -75,7 +75,7 @@ async fn least_request_goes_where_less_is_under_way_until_the_body_has_ended() {
 }
 
 #[tokio::test]
-async fn peak_ewma_leaves_a_slow_endpoint_alone() {
+async fn peak_ewma_avoids_slow_endpoints() {
     let slow = TestUpstream::with(|_| async {
         tokio::time::sleep(Duration::from_millis(150)).await;
         Response::new(Body::empty())
@@ -94,7 +94,7 @@ async fn peak_ewma_leaves_a_slow_endpoint_alone() {
 }
 
 #[tokio::test]
-async fn a_hash_keeps_a_key_on_one_endpoint_and_moves_only_the_share_of_one_that_goes() {
+async fn hash_keeps_keys_on_their_endpoint_if_another_is_removed() {
     let origins = named(4);
     let by_user = || LoadBalancerConfig::hash("header:x-user".parse().unwrap());
     let (four, three) = (
@@ -102,7 +102,7 @@ async fn a_hash_keeps_a_key_on_one_endpoint_and_moves_only_the_share_of_one_that
         balanced(&origins[..3], by_user()),
     );
     let of = async |upstream: &Upstream, user: usize| {
-        // A method that is sent once: its headers are not kept for another attempt, and still read.
+        // A method that is sent only once. Its headers are not kept for a retry, but the balancer still reads them.
         let mut req = request(Method::POST, "/", "x");
         let user = user.to_string().parse().unwrap();
         req.headers_mut().insert("x-user", user);
@@ -123,7 +123,7 @@ async fn a_hash_keeps_a_key_on_one_endpoint_and_moves_only_the_share_of_one_that
 }
 
 #[tokio::test]
-async fn a_hash_goes_by_the_client_and_by_the_consumer() {
+async fn hash_supports_client_and_consumer() {
     for on in ["client_ip", "consumer"] {
         let origins = named(5);
         let upstream = balanced(&origins, LoadBalancerConfig::hash(on.parse().unwrap()));
@@ -144,7 +144,7 @@ async fn a_hash_goes_by_the_client_and_by_the_consumer() {
 }
 
 #[tokio::test]
-async fn a_request_without_the_key_goes_anywhere() {
+async fn requests_without_the_key_are_distributed() {
     let origins = named(3);
     let on = "cookie:session".parse().unwrap();
     let upstream = balanced(&origins, LoadBalancerConfig::hash(on));

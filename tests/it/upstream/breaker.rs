@@ -1,4 +1,4 @@
-//! Circuit breakers of an upstream: what opens them, who takes over, and how they close.
+//! Tests of the circuit breakers of an upstream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Answers with the status that is set at the time.
+/// Responds with the status that is currently set.
 fn switched() -> (Arc<AtomicU16>, TestUpstream) {
     let status = Arc::new(AtomicU16::new(500));
     let answers = status.clone();
@@ -33,7 +33,7 @@ fn guarded(url: &str, change: Value) -> Upstream {
     builder.build().unwrap()
 }
 
-/// The status of an answer, or the code of an error.
+/// The status of a response, or the code of an error.
 async fn outcome(upstream: &Upstream) -> String {
     match send(upstream, get("/")).await {
         Ok(answer) => answer.status().as_u16().to_string(),
@@ -50,7 +50,7 @@ async fn outcomes(upstream: &Upstream, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_open_circuit_answers_without_the_upstream_and_says_when_to_come_back() {
+async fn open_circuits_respond_without_the_upstream_and_with_retry_after() {
     for scope in ["endpoint", "service"] {
         let (_, origin) = switched();
         let upstream = guarded(&origin.url(), json!({"scope": scope}));
@@ -68,7 +68,7 @@ async fn an_open_circuit_answers_without_the_upstream_and_says_when_to_come_back
 }
 
 #[tokio::test]
-async fn connections_that_cannot_be_made_and_answers_that_do_not_come_open_it() {
+async fn connect_errors_and_timeouts_open_the_circuit() {
     let closed = ClosedPort::new();
     let upstream = guarded(&format!("http://{}", closed.addr()), json!({}));
     assert_eq!(
@@ -92,7 +92,7 @@ async fn connections_that_cannot_be_made_and_answers_that_do_not_come_open_it() 
 }
 
 #[tokio::test]
-async fn a_client_that_breaks_off_says_nothing_about_the_endpoint() {
+async fn disconnects_of_clients_do_not_count() {
     let silent = RawUpstream::silent();
     let upstream = guarded(&silent.url(), json!({"consecutive_failures": 1}));
     for _ in 0..3 {
@@ -102,7 +102,7 @@ async fn a_client_that_breaks_off_says_nothing_about_the_endpoint() {
 }
 
 #[tokio::test]
-async fn others_take_over_from_an_endpoint_whose_circuit_is_open() {
+async fn other_endpoints_replace_one_with_an_open_circuit() {
     let ((_, bad), (status, good)) = (switched(), switched());
     status.store(200, SeqCst);
     let upstream = Upstream::builder()
@@ -113,14 +113,14 @@ async fn others_take_over_from_an_endpoint_whose_circuit_is_open() {
     outcomes(&upstream, 8).await;
     assert_eq!(outcomes(&upstream, 10).await, ["200"; 10]);
     assert_eq!(bad.requests().len(), 4);
-    // And when the last one opens, there is none.
+    // After the last circuit has opened, no endpoint is left.
     status.store(500, SeqCst);
     let last = outcomes(&upstream, 40).await;
     assert_eq!(last.last().unwrap(), "circuit_open");
 }
 
 #[tokio::test]
-async fn good_probes_close_it() {
+async fn successful_probes_close_the_circuit() {
     let (status, origin) = switched();
     let upstream = guarded(
         &origin.url(),
@@ -140,7 +140,7 @@ async fn good_probes_close_it() {
 }
 
 #[tokio::test]
-async fn no_more_probes_than_permitted_reach_an_endpoint_at_once() {
+async fn limits_concurrent_probes() {
     let (status, arrived) = (Arc::new(AtomicU16::new(500)), Arc::new(AtomicU16::new(0)));
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let (answers, probes, held) = (status.clone(), arrived.clone(), gate.clone());
@@ -175,7 +175,7 @@ async fn no_more_probes_than_permitted_reach_an_endpoint_at_once() {
             false => calls.push(call),
         }
     }
-    // All others are refused while the probes wait.
+    // All other requests are rejected while the probes wait.
     for _ in 0..20 {
         let other = within("a refusal", outcome(&upstream)).await;
         assert_eq!(other, "circuit_open");
@@ -189,7 +189,7 @@ async fn no_more_probes_than_permitted_reach_an_endpoint_at_once() {
 }
 
 #[tokio::test]
-async fn a_retry_after_the_circuit_opened_ends_with_the_tries_that_were_made() {
+async fn reports_attempts_before_the_circuit_opened() {
     let closed = ClosedPort::new();
     let upstream = Upstream::builder()
         .endpoint(format!("http://{}", closed.addr()))
@@ -204,7 +204,7 @@ async fn a_retry_after_the_circuit_opened_ends_with_the_tries_that_were_made() {
 }
 
 #[tokio::test]
-async fn a_fallback_answers_instead() {
+async fn responds_with_the_fallback() {
     for scope in ["endpoint", "service"] {
         let (_, origin) = switched();
         let fallback = json!({"status": 203, "body": "{\"from\": \"memory\"}"});
@@ -218,7 +218,7 @@ async fn a_fallback_answers_instead() {
 }
 
 #[tokio::test]
-async fn another_upstream_takes_the_request_with_its_body() {
+async fn the_fallback_upstream_gets_the_request_with_its_body() {
     for scope in ["endpoint", "service"] {
         let ((_, origin), spare) = (switched(), TestUpstream::echo());
         let fallback = json!({"service": "spare"});
@@ -238,7 +238,7 @@ async fn another_upstream_takes_the_request_with_its_body() {
 }
 
 #[tokio::test]
-async fn an_heir_with_the_same_settings_goes_on_with_the_state() {
+async fn a_rebuilt_upstream_keeps_the_state_of_its_breaker() {
     let (_, origin) = switched();
     let older = guarded(&origin.url(), json!({}));
     outcomes(&older, 4).await;
@@ -254,7 +254,7 @@ async fn an_heir_with_the_same_settings_goes_on_with_the_state() {
 }
 
 #[tokio::test]
-async fn what_failed_before_it_was_sent_says_nothing_about_the_endpoint() {
+async fn errors_before_sending_do_not_count() {
     for scope in ["endpoint", "service"] {
         let origin = TestUpstream::echo();
         let upstream = Upstream::builder()
@@ -275,7 +275,7 @@ async fn what_failed_before_it_was_sent_says_nothing_about_the_endpoint() {
 }
 
 #[tokio::test]
-async fn a_probe_of_the_service_is_one_request_whatever_comes_of_it() {
+async fn probes_of_a_service_are_not_retried() {
     let (status, origin) = switched();
     status.store(503, SeqCst);
     let breaker = json!({

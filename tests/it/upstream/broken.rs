@@ -1,4 +1,4 @@
-//! Upstreams that lie, stall, refuse or break off: each has its error, and never looks like an end.
+//! Tests with defective upstreams. Each defect has its error, and never looks like the normal end of a response.
 
 use std::net::SocketAddr;
 
@@ -24,13 +24,13 @@ fn limited(url: String, limits: serde_json::Value) -> Upstream {
         .unwrap()
 }
 
-/// The kind of the error that a body ends with.
+/// The kind of the error at the end of a body.
 fn kind(error: axum_core::Error) -> ErrorKind {
     Error::classify(error.into()).kind()
 }
 
 #[tokio::test]
-async fn a_truncated_answer_never_ends_cleanly() {
+async fn truncated_responses_are_errors() {
     for framing in [
         "Content-Length: 10\r\n\r\nhalf",
         "Content-Length: 10\r\n\r\n",
@@ -48,14 +48,14 @@ async fn a_truncated_answer_never_ends_cleanly() {
 }
 
 #[tokio::test]
-async fn an_answer_that_ends_with_its_connection_ends_cleanly() {
+async fn responses_may_end_with_the_connection() {
     let origin = RawUpstream::answering("HTTP/1.1 200 OK\r\n\r\nuntil the end");
     let answer = send(&plain(origin.url()), get("/")).await.unwrap();
     assert_eq!(text(answer).await, "until the end");
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_a_protocol_error() {
+async fn invalid_http_is_a_protocol_error() {
     for garbage in [
         "SSH-2.0-OpenSSH_9.9\r\n\r\n",
         "HTTP/1.1 banana OK\r\n\r\n",
@@ -75,7 +75,7 @@ async fn what_is_no_http_is_a_protocol_error() {
 }
 
 #[tokio::test]
-async fn garbage_in_a_chunked_body_is_an_error_in_the_body() {
+async fn invalid_chunks_are_errors_in_the_body() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\nzz\r\n",
     );
@@ -88,7 +88,7 @@ async fn garbage_in_a_chunked_body_is_an_error_in_the_body() {
 }
 
 #[tokio::test]
-async fn a_close_or_a_reset_before_the_answer_is_a_reset() {
+async fn closing_before_the_response_is_a_reset() {
     let closing = RawUpstream::answering("");
     let halfway = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Le");
     let resetting = RawUpstream::start(|mut conn| async move {
@@ -106,7 +106,7 @@ async fn a_close_or_a_reset_before_the_answer_is_a_reset() {
 }
 
 #[tokio::test]
-async fn silence_runs_into_the_attempt_or_the_request_limit() {
+async fn silent_upstreams_exceed_the_attempt_or_request_timeout() {
     let half_a_head = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\n").await?;
@@ -126,7 +126,7 @@ async fn silence_runs_into_the_attempt_or_the_request_limit() {
 }
 
 #[tokio::test]
-async fn a_gap_between_two_frames_runs_into_the_idle_limit_and_a_slow_stream_does_not() {
+async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
     let stalling = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf")
@@ -154,7 +154,7 @@ async fn a_gap_between_two_frames_runs_into_the_idle_limit_and_a_slow_stream_doe
 }
 
 #[tokio::test]
-async fn a_refused_connection_is_a_connect_failure() {
+async fn refused_connections_are_connect_errors() {
     let closed = ClosedPort::new();
     let error = error_of(&plain(format!("http://{}", closed.addr()))).await;
     assert_eq!(
@@ -166,7 +166,7 @@ async fn a_refused_connection_is_a_connect_failure() {
     assert_eq!(unknown.kind(), ErrorKind::UpstreamConnect);
 }
 
-/// A listener whose queue is full: connecting neither succeeds nor fails.
+/// A listener with a full queue, so that connecting neither succeeds nor fails.
 async fn full() -> (tokio::net::TcpListener, Vec<TcpStream>) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -181,7 +181,7 @@ async fn full() -> (tokio::net::TcpListener, Vec<TcpStream>) {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_not_accepted_runs_into_the_connect_limit() {
+async fn unaccepted_connections_exceed_the_connect_timeout() {
     let (listener, _queued) = full().await;
     let url = format!("http://{}", listener.local_addr().unwrap());
     let error = error_of(&limited(url, serde_json::json!({"connect": "60ms"}))).await;
@@ -193,7 +193,7 @@ async fn a_connection_that_is_not_accepted_runs_into_the_connect_limit() {
 }
 
 #[tokio::test]
-async fn requests_that_wait_for_one_http2_connection_fail_together() {
+async fn requests_for_one_http2_connection_fail_together() {
     let (listener, _queued) = full().await;
     let upstream = Upstream::builder()
         .endpoint(format!("http://{}", listener.local_addr().unwrap()))
@@ -209,7 +209,7 @@ async fn requests_that_wait_for_one_http2_connection_fail_together() {
     assert!(took < Duration::from_millis(600), "{took:?}");
 }
 
-/// Says of each connection and of each request body in turn: that it came, and whether it was whole.
+/// Reports each new connection, and for each request body whether it was complete.
 async fn reader() -> (SocketAddr, mpsc::UnboundedReceiver<Option<bool>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -221,7 +221,7 @@ async fn reader() -> (SocketAddr, mpsc::UnboundedReceiver<Option<bool>>) {
             tokio::spawn(async move {
                 let read = service_fn(move |req: http::Request<hyper::body::Incoming>| {
                     let tell = tell.clone();
-                    // A task, since hyper drops the service when the connection breaks.
+                    // In a task, because hyper drops the service when the connection fails.
                     let reading = tokio::spawn(async move {
                         let _ = tell.send(Some(req.into_body().collect().await.is_ok()));
                     });
@@ -236,8 +236,8 @@ async fn reader() -> (SocketAddr, mpsc::UnboundedReceiver<Option<bool>>) {
     (addr, told)
 }
 
-/// The error of an upload of which the upstream has the first piece when `last` comes, and whether
-/// it looked whole to the upstream.
+/// The error of an upload that fails with `last` after the upstream got the first chunk, and whether it looked complete
+/// to the upstream.
 async fn broken_off(
     protocol: Protocol,
     limit: u64,
@@ -262,7 +262,7 @@ async fn broken_off(
     }
     feed.send(last).unwrap();
     let error = Error::classify(within("the error", sent).await.unwrap_err());
-    // An upload that broke off before its head was flushed was never there.
+    // An upload that was interrupted before its head was sent never reached the upstream.
     let whole = tokio::select! {
         biased;
         whole = told.recv() => whole.flatten().unwrap(),
@@ -272,7 +272,7 @@ async fn broken_off(
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_is_the_clients_doing_and_never_looks_whole() {
+async fn interrupted_uploads_are_client_errors_and_never_look_complete() {
     for protocol in [Protocol::Http1, Protocol::H2c] {
         let gone = Err(std::io::Error::other("gone"));
         let (error, whole) = broken_off(protocol, 100, gone).await;
@@ -285,7 +285,7 @@ async fn a_body_that_breaks_off_is_the_clients_doing_and_never_looks_whole() {
 }
 
 #[tokio::test]
-async fn a_body_above_its_limit_is_a_413_and_never_looks_whole() {
+async fn uploads_above_the_limit_are_a_413_and_never_look_complete() {
     for protocol in [Protocol::Http1, Protocol::H2c] {
         let (error, whole) = broken_off(protocol, 5, Ok("5678")).await;
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What goes on to an upstream and what comes back: RFC 9110 §7.6 and the gateway's own rules.
+//! Tests of the forwarding rules: RFC 9110 §7.6 and the gateway's own rules.
 
 use dgate_core::upstream::{Protocol, Via};
 use dgate_tests::upstream::RecordedRequest;
@@ -6,7 +6,7 @@ use http::request::Builder;
 
 use super::*;
 
-/// What the origin saw of this request.
+/// The request that the upstream got.
 async fn seen_by(upstream: Upstream, origin: &TestUpstream, req: Request) -> RecordedRequest {
     text(send(&upstream, req).await.unwrap()).await;
     origin.requests().pop().unwrap()
@@ -27,7 +27,7 @@ fn all<'a>(seen: &'a RecordedRequest, name: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
-async fn hop_by_hop_request_headers_stay_behind() {
+async fn removes_hop_by_hop_request_headers() {
     let seen = seen(empty(
         http::Request::get("/")
             .header("connection", "keep-alive, X-Private")
@@ -66,7 +66,7 @@ async fn hop_by_hop_request_headers_stay_behind() {
 }
 
 #[tokio::test]
-async fn a_connection_option_takes_away_no_header_that_says_who_asks() {
+async fn connection_options_cannot_remove_identity_headers() {
     let names = [
         "x-forwarded-for",
         "x-forwarded-host",
@@ -88,7 +88,7 @@ async fn a_connection_option_takes_away_no_header_that_says_who_asks() {
 }
 
 #[tokio::test]
-async fn hop_by_hop_response_headers_stay_behind() {
+async fn removes_hop_by_hop_response_headers() {
     let origin = RawUpstream::answering(
         "HTTP/1.1 200 OK\r\nConnection: close\r\nConnection: X-Private\r\nX-Private: 1\r\nKeep-Alive: timeout=9\r\n\
          Proxy-Connection: x\r\nTransfer-Encoding: chunked\r\nUpgrade: h2c\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\n\r\n2\r\nok\r\n0\r\n\r\n",
@@ -120,14 +120,12 @@ async fn via_is_appended_in_both_directions_and_can_be_hidden() {
     let hidden = build().hide_dgate_headers(true).build().unwrap();
     let answer = send(&hidden, req()).await.unwrap();
     assert!(!answer.headers().contains_key("via"));
-    assert_eq!(
-        all(&origin.requests()[1], "via"),
-        ["1.0 fred", "1.1 edge-1"]
-    );
+    assert_eq!(all(&origin.requests()[1], "via"), ["1.0 fred"]);
+    assert_eq!(all(&origin.requests()[1], "cdn-loop"), ["edge-1"]);
 }
 
 #[tokio::test]
-async fn a_request_that_comes_round_again_is_a_loop() {
+async fn detects_request_loops() {
     let origin = TestUpstream::echo();
     let upstream = Upstream::builder()
         .endpoint(origin.url())
@@ -157,7 +155,7 @@ async fn a_request_that_comes_round_again_is_a_loop() {
 }
 
 #[tokio::test]
-async fn host_is_the_endpoints_unless_it_is_to_be_preserved() {
+async fn sends_the_host_of_the_endpoint_or_preserves_it() {
     let origin = TestUpstream::echo();
     let req = || empty(http::Request::get("/").header("host", "shop.test:8443"));
     let seen = seen_by(plain(origin.url()), &origin, req()).await;
@@ -167,14 +165,14 @@ async fn host_is_the_endpoints_unless_it_is_to_be_preserved() {
     let seen = seen_by(preserving.clone(), &origin, req()).await;
     assert_eq!(all(&seen, "host"), ["shop.test:8443"]);
 
-    // From HTTP/2 there is an authority in place of a `Host`.
+    // An HTTP/2 request has an authority instead of a `Host` header.
     let seen = seen_by(preserving, &origin, get("https://shop.test/x?y")).await;
     assert_eq!(all(&seen, "host"), ["shop.test"]);
     assert_eq!(seen.path(), "/x?y");
 }
 
 #[tokio::test]
-async fn targets_reach_the_upstream_as_they_came() {
+async fn forwards_targets_unchanged() {
     for target in [
         "/a%20b",
         "/%C3%BCber",
@@ -192,7 +190,7 @@ async fn targets_reach_the_upstream_as_they_came() {
 }
 
 #[tokio::test]
-async fn base_path_strip_and_query_rules_shape_the_target() {
+async fn applies_base_path_strip_and_query_rules() {
     let origin = TestUpstream::echo();
     let based = plain(format!("{}/base/v2/", origin.url()));
     let strip = |n| plain(origin.url()).for_route(n, None, &TimeoutsConfig::default());
@@ -245,7 +243,7 @@ async fn bodies_keep_their_framing() {
 }
 
 #[tokio::test]
-async fn the_crumbs_of_a_cookie_are_joined_for_http1_only() {
+async fn joins_cookies_for_http1_only() {
     let req = || {
         empty(
             http::Request::get("/")
@@ -264,7 +262,7 @@ async fn the_crumbs_of_a_cookie_are_joined_for_http1_only() {
 }
 
 #[tokio::test]
-async fn te_goes_on_for_trailers_only() {
+async fn forwards_te_only_for_trailers() {
     let te = |value: &str| empty(http::Request::get("/").header("te", value));
     let passed = seen(te("gzip, Trailers")).await;
     assert_eq!(all(&passed, "te"), ["trailers"]);
@@ -281,7 +279,7 @@ async fn te_goes_on_for_trailers_only() {
 }
 
 #[tokio::test]
-async fn http2_has_no_connection_headers_and_the_endpoints_authority() {
+async fn http2_requests_have_no_connection_headers() {
     let origin = TestUpstream::echo();
     let h2c = Upstream::builder()
         .endpoint(origin.url())

@@ -1,4 +1,4 @@
-//! Active and passive health checks.
+//! Tests of active and passive health checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Answers requests with 200, and those at `/health` with the status that is set at the time.
+/// Responds with 200, and at `/health` with the status that is currently set.
 fn checked(health: u16) -> (Arc<AtomicU16>, TestUpstream) {
     let status = Arc::new(AtomicU16::new(health));
     let answers = status.clone();
@@ -47,7 +47,7 @@ fn active(more: Value) -> Value {
     json!({"active": active})
 }
 
-/// How many of the requests of clients each got, of ten.
+/// The distribution of ten client requests.
 async fn shares(upstream: &Upstream, origins: &[&TestUpstream]) -> Vec<usize> {
     let count = |origin: &&TestUpstream| {
         let all = origin.requests();
@@ -65,7 +65,7 @@ async fn shares(upstream: &Upstream, origins: &[&TestUpstream]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_fails_its_checks_gets_nothing_until_it_is_well_again() {
+async fn unhealthy_endpoints_get_no_requests_until_they_recover() {
     let ((status, sick), (_, well)) = (checked(500), checked(200));
     let upstream = watched(&[sick.url(), well.url()], active(json!({})));
     poll_until(DEADLINE, "unhealthy", async || {
@@ -80,7 +80,7 @@ async fn an_endpoint_that_fails_its_checks_gets_nothing_until_it_is_well_again()
 }
 
 #[tokio::test]
-async fn statuses_host_port_and_user_agent_of_a_check_are_as_configured() {
+async fn checks_use_the_configured_status_host_port_and_user_agent() {
     let ((_, asked), (_, origin), (_, other)) = (checked(302), checked(200), checked(200));
     let upstream = watched(
         &[origin.url(), other.url()],
@@ -99,7 +99,7 @@ async fn statuses_host_port_and_user_agent_of_a_check_are_as_configured() {
 }
 
 #[tokio::test]
-async fn a_check_without_an_answer_in_time_is_a_bad_one() {
+async fn checks_that_time_out_have_failed() {
     let (silent, (_, well)) = (RawUpstream::silent(), checked(200));
     let upstream = watched(
         &[silent.url(), well.url()],
@@ -117,7 +117,7 @@ async fn a_check_without_an_answer_in_time_is_a_bad_one() {
 }
 
 #[tokio::test]
-async fn when_all_are_unhealthy_all_get_requests() {
+async fn all_endpoints_get_requests_if_all_are_unhealthy() {
     let ((_, one), (_, other)) = (checked(500), checked(500));
     let upstream = watched(&[one.url(), other.url()], active(json!({})));
     let checks = |o: &TestUpstream| {
@@ -144,7 +144,7 @@ async fn checks_end_with_the_upstream() {
     let heir = heir.build().unwrap();
     drop(upstream);
     tokio::task::yield_now().await;
-    // One may be on its way.
+    // One check may still be running.
     let at_most = origin.requests().len() + 1;
     tokio::time::sleep(SHORT * 3).await;
     assert!(origin.requests().len() <= at_most);
@@ -152,7 +152,7 @@ async fn checks_end_with_the_upstream() {
 }
 
 #[tokio::test]
-async fn failures_eject_an_endpoint_for_a_while() {
+async fn failures_eject_an_endpoint_temporarily() {
     let (bad, well) = (failing(), TestUpstream::echo());
     let passive = json!({"passive": {"failures": 3, "eject_for": "200ms"}});
     let upstream = watched(&[bad.url(), well.url()], passive);
@@ -167,27 +167,69 @@ async fn failures_eject_an_endpoint_for_a_while() {
 }
 
 #[tokio::test]
-async fn refused_connections_eject_but_never_more_than_may_be() {
-    let (closed, bad, well) = (ClosedPort::new(), failing(), TestUpstream::echo());
-    let urls = [format!("http://{}", closed.addr()), bad.url(), well.url()];
+async fn limits_the_number_of_ejected_endpoints() {
+    let (one, other, well) = (failing(), failing(), TestUpstream::echo());
+    let urls = [one.url(), other.url(), well.url()];
     let passive = json!({"failures": 2, "eject_for": "60s", "max_ejected": 0.4});
     let upstream = watched(&urls, json!({"passive": passive}));
     for _ in 0..30 {
+        send(&upstream, get("/")).await.unwrap();
+    }
+    // One of three. The other failing endpoint continues to get requests.
+    let mut shares = shares(&upstream, &[&one, &other, &well]).await;
+    shares.sort_unstable();
+    assert_eq!(shares, [0, 5, 5]);
+}
+
+/// A service with an unavailable and ejected endpoint, and a failing one.
+async fn ejected(closed: &ClosedPort, other: &TestUpstream, active: Value) -> Upstream {
+    let mut active = active;
+    active["passive"] = json!({"failures": 1, "eject_for": "600s"});
+    let upstream = watched(&[format!("http://{}", closed.addr()), other.url()], active);
+    for _ in 0..2 {
         let _ = send(&upstream, get("/")).await;
     }
-    // One of three; the other that fails goes on.
-    let (bad_share, well_share) = {
-        let shares = shares(&upstream, &[&bad, &well]).await;
-        (shares[0], shares[1])
-    };
-    assert!(
-        (bad_share, well_share) == (5, 5) || bad_share == 0 && well_share == 5,
-        "{bad_share} {well_share}"
-    );
+    upstream
 }
 
 #[tokio::test]
-async fn health_outlives_the_upstream_for_an_heir() {
+async fn successful_checks_restore_endpoints_that_were_unavailable() {
+    let (closed, other) = (ClosedPort::new(), TestUpstream::echo());
+    let upstream = ejected(&closed, &other, active(json!({}))).await;
+    assert_eq!(shares(&upstream, &[&other]).await, [10]);
+    let back = closed.open();
+    drop(other);
+    poll_until(DEADLINE, "good checks", async || {
+        shares(&upstream, &[&back]).await == [10]
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn successful_checks_do_not_restore_endpoints_with_error_responses() {
+    let bad = TestUpstream::with(|req| async move {
+        let status = if req.path() == "/health" { 200 } else { 500 };
+        let answer = http::Response::builder().status(status);
+        answer.body(Body::empty()).unwrap()
+    });
+    let well = TestUpstream::echo();
+    let mut config = active(json!({}));
+    config["passive"] = json!({"failures": 1, "eject_for": "600s"});
+    let upstream = watched(&[bad.url(), well.url()], config);
+    for _ in 0..2 {
+        send(&upstream, get("/")).await.unwrap();
+    }
+    let checks = || {
+        let all = bad.requests();
+        all.iter().filter(|r| r.path() == "/health").count()
+    };
+    let before = checks();
+    poll_until(DEADLINE, "some checks", async || checks() > before + 4).await;
+    assert_eq!(shares(&upstream, &[&bad, &well]).await, [0, 10]);
+}
+
+#[tokio::test]
+async fn a_rebuilt_upstream_keeps_the_health_of_its_endpoints() {
     let (bad, well) = (failing(), TestUpstream::echo());
     let config = json!({"passive": {"failures": 2, "eject_for": "60s"}});
     let older = watched(&[bad.url(), well.url()], config.clone());

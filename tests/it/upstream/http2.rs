@@ -1,4 +1,4 @@
-//! HTTP/2 towards upstreams: what requests that share connections do to each other, and what is sent again.
+//! Tests of HTTP/2 connections to upstreams: requests that share connections, and repeated requests.
 
 use std::convert::Infallible;
 use std::io;
@@ -21,7 +21,7 @@ async fn ok(upstream: &Upstream, req: Request) -> Response {
 }
 
 #[tokio::test]
-async fn answers_that_nobody_reads_hold_up_no_other() {
+async fn unread_responses_do_not_block_others() {
     const LARGE: usize = 20 << 20;
     let origin = TestUpstream::with(|req| async move {
         Response::new(match req.path() {
@@ -41,8 +41,8 @@ async fn answers_that_nobody_reads_hold_up_no_other() {
     assert_eq!(origin.connections(), 1);
 }
 
-/// An origin that takes so many streams on a connection and tells of each connection. The answer for `/living` never
-/// ends, that for `/silent` never comes.
+/// An upstream that accepts this number of streams per connection and reports each connection. The response to
+/// `/living` never ends, and `/silent` gets none.
 async fn taking(streams: u32) -> (String, mpsc::UnboundedReceiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -77,7 +77,7 @@ fn drained(told: &mut mpsc::UnboundedReceiver<()>) -> usize {
 }
 
 #[tokio::test]
-async fn a_connection_without_room_is_followed_by_another() {
+async fn opens_another_connection_if_one_is_full() {
     let (url, mut connections) = taking(2).await;
     let upstream = h2c(url);
     let mut living = Vec::new();
@@ -86,7 +86,7 @@ async fn a_connection_without_room_is_followed_by_another() {
     }
     assert_eq!(drained(&mut connections), 3);
     assert_eq!(text(ok(&upstream, get("/")).await).await, "ok");
-    // Room is given back with the end of an answer, and when nobody waits for one any longer.
+    // A place is free when a response has ended, and when its client has gone.
     living.truncate(1);
     for _ in 0..5 {
         let silent = tokio::time::timeout(SHORT, send(&upstream, get("/silent")));
@@ -99,7 +99,7 @@ async fn a_connection_without_room_is_followed_by_another() {
 }
 
 #[tokio::test]
-async fn a_burst_opens_as_many_connections_as_it_needs() {
+async fn bursts_open_only_the_needed_connections() {
     let (url, mut connections) = taking(10).await;
     let upstream = h2c(url);
     let asked = futures_util::future::join_all((0..95).map(|_| ok(&upstream, get("/living"))));
@@ -108,29 +108,29 @@ async fn a_burst_opens_as_many_connections_as_it_needs() {
 }
 
 const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// `:status: 200` in HPACK.
-const OK_STATUS: &[u8] = &[0x88];
+pub(super) const OK_STATUS: &[u8] = &[0x88];
 
-/// RFC 9113 §4.1.
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+/// A frame according to RFC 9113 §4.1.
+pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     let head = [&length[1..], &[kind, flags], &stream.to_be_bytes()].concat();
     [&head, payload].concat()
 }
 
-async fn greet(conn: &mut RawConn) -> io::Result<()> {
+pub(super) async fn greet(conn: &mut RawConn) -> io::Result<()> {
     conn.read_exact("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len())
         .await?;
     conn.write(frame(SETTINGS, 0, 0, &[])).await
 }
 
-/// The next frame: its type, its flags and its stream.
+/// Reads the next frame. Returns its type, flags and stream.
 async fn next(conn: &mut RawConn) -> io::Result<(u8, u8, u32)> {
     let head = conn.read_exact(9).await?;
     let number = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().unwrap());
@@ -138,8 +138,8 @@ async fn next(conn: &mut RawConn) -> io::Result<(u8, u8, u32)> {
     Ok((head[3], head[4], number(5)))
 }
 
-/// The stream of the next request, once all of it has come.
-async fn asked(conn: &mut RawConn) -> io::Result<u32> {
+/// Reads the next complete request. Returns its stream.
+pub(super) async fn asked(conn: &mut RawConn) -> io::Result<u32> {
     loop {
         let (kind, flags, stream) = next(conn).await?;
         if [DATA, HEADERS].contains(&kind) && flags & END_STREAM != 0 {
@@ -149,8 +149,8 @@ async fn asked(conn: &mut RawConn) -> io::Result<u32> {
 }
 
 #[tokio::test]
-async fn what_was_not_processed_is_sent_again_whatever_the_method() {
-    // REFUSED_STREAM, and a graceful end that takes nothing more (RFC 9113 §8.7).
+async fn repeats_unprocessed_requests_for_every_method() {
+    // REFUSED_STREAM, and a graceful GOAWAY that accepts no further requests (RFC 9113 §8.7).
     let refused = frame(RST_STREAM, 0, 1, &7_u32.to_be_bytes());
     let gone = frame(GOAWAY, 0, 0, &[0; 8]);
     for (refusal, connections) in [(refused, 1), (gone, 2)] {
@@ -180,7 +180,7 @@ async fn what_was_not_processed_is_sent_again_whatever_the_method() {
 }
 
 #[tokio::test]
-async fn a_refusal_that_stays_is_an_error_after_two_tries() {
+async fn fails_after_two_refusals() {
     let origin = RawUpstream::start(|mut conn| async move {
         greet(&mut conn).await?;
         loop {
@@ -201,8 +201,8 @@ async fn a_refusal_that_stays_is_an_error_after_two_tries() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_reset_never_ends_cleanly() {
-    // NO_ERROR, INTERNAL_ERROR, CANCEL.
+async fn reset_streams_are_errors() {
+    // The codes are NO_ERROR, INTERNAL_ERROR and CANCEL.
     for code in [0_u32, 2, 8] {
         let origin = RawUpstream::start(move |mut conn| async move {
             greet(&mut conn).await?;
@@ -222,7 +222,7 @@ async fn a_stream_that_is_reset_never_ends_cleanly() {
 }
 
 #[tokio::test]
-async fn an_upstream_without_http2_is_a_connect_failure() {
+async fn upstreams_without_http2_are_connect_errors() {
     let origin = RawUpstream::answering("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     let upstream = Upstream::builder()
         .endpoint(origin.url())
@@ -232,13 +232,13 @@ async fn an_upstream_without_http2_is_a_connect_failure() {
 }
 
 #[tokio::test]
-async fn what_a_client_sends_goes_on_while_it_reads_nothing() {
+async fn uploads_continue_while_the_response_is_unread() {
     let (tell, mut told) = mpsc::unbounded_channel();
     let origin = RawUpstream::start(move |mut conn| {
         let tell = tell.clone();
         async move {
             greet(&mut conn).await?;
-            // The head, and the answer before the body has ended.
+            // The response arrives after the head, before the body has ended.
             while next(&mut conn).await?.0 != HEADERS {}
             conn.write(frame(HEADERS, END_HEADERS, 1, OK_STATUS))
                 .await?;
@@ -256,9 +256,127 @@ async fn what_a_client_sends_goes_on_while_it_reads_nothing() {
         received.windows(10).any(|w| w == b"more of it")
     })
     .await;
-    // It ends with the answer.
+    // The upload ends with the response.
     drop(answer);
     poll_until(DEADLINE, "the end of the upload", async || feed.is_closed()).await;
     drop(upstream);
     within("the end of the connection", told.recv()).await;
+}
+
+/// An upstream that handles one request per connection, announces that it accepts no more, and closes.
+fn closing_after_each() -> RawUpstream {
+    RawUpstream::start(|mut conn| async move {
+        greet(&mut conn).await?;
+        let stream = asked(&mut conn).await?;
+        conn.write(frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS))
+            .await?;
+        let last = [&stream.to_be_bytes()[..], &[0; 4]].concat();
+        conn.write(frame(GOAWAY, 0, 0, &last)).await?;
+        conn.close().await
+    })
+}
+
+#[tokio::test]
+async fn supports_upstreams_that_close_after_each_request() {
+    let origin = closing_after_each();
+    let upstream = h2c(origin.url());
+    for _ in 0..2 {
+        let asked = (0..100).map(|n| {
+            let method = [Method::GET, Method::POST][n % 2].clone();
+            ok(&upstream, request(method, "/", "the body"))
+        });
+        for answer in futures_util::future::join_all(asked).await {
+            assert_eq!(answer.status(), 200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn repeats_idempotent_requests_if_the_connection_ends() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        greet(&mut conn).await?;
+        let stream = asked(&mut conn).await?;
+        let answer = frame(HEADERS, END_HEADERS | END_STREAM, stream, OK_STATUS);
+        conn.write(answer).await?;
+        conn.close().await
+    });
+    let upstream = h2c(origin.url());
+    let asked = (0..50).map(|_| ok(&upstream, get("/")));
+    for answer in futures_util::future::join_all(asked).await {
+        assert_eq!(answer.status(), 200);
+    }
+}
+
+#[tokio::test]
+async fn uses_http1_temporarily_if_the_upstream_requires_it() {
+    const HTTP_1_1_REQUIRED: [u8; 4] = [0, 0, 0, 0xd];
+    let reset = frame(RST_STREAM, 0, 1, &HTTP_1_1_REQUIRED);
+    let gone = frame(GOAWAY, 0, 0, &[[0; 4], HTTP_1_1_REQUIRED].concat());
+    for (refusal, at_once) in [(reset, false), (gone.clone(), false), (gone, true)] {
+        let origin = RawUpstream::start(move |mut conn| {
+            let refusal = refusal.clone();
+            async move {
+                if conn.index() == 0 {
+                    if at_once {
+                        conn.read_exact("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len())
+                            .await?;
+                    } else {
+                        greet(&mut conn).await?;
+                        asked(&mut conn).await?;
+                    }
+                    conn.write(refusal).await?;
+                    return conn.hold().await;
+                }
+                loop {
+                    let head = conn.read_head().await?;
+                    assert!(head.starts_with("POST / HTTP/1.1\r\n"), "{head}");
+                    conn.read_exact("the body".len()).await?;
+                    conn.write(OK).await?;
+                }
+            }
+        });
+        let upstream = h2c(origin.url());
+        for _ in 0..3 {
+            let answer = ok(&upstream, request(Method::POST, "/", "the body")).await;
+            assert_eq!(text(answer).await, "ok");
+        }
+        assert_eq!(origin.connections(), 2);
+    }
+}
+
+#[tokio::test]
+async fn early_responses_are_complete_after_a_refused_upload() {
+    // NO_ERROR after the end of the response (RFC 9113 §8.1).
+    let origin = RawUpstream::start(|mut conn| async move {
+        greet(&mut conn).await?;
+        while next(&mut conn).await?.0 != HEADERS {}
+        let answer = [
+            frame(HEADERS, END_HEADERS, 1, OK_STATUS),
+            frame(DATA, END_STREAM, 1, b"enough"),
+            frame(RST_STREAM, 0, 1, &[0; 4]),
+        ];
+        conn.write(answer.concat()).await?;
+        conn.hold().await
+    });
+    let upload = request(Method::POST, "/", vec![b'x'; 20 << 20]);
+    let answer = ok(&h2c(origin.url()), upload).await;
+    assert_eq!(within("the body", text(answer)).await, "enough");
+}
+
+#[tokio::test]
+async fn accepts_large_response_heads_over_http2() {
+    for (lines, length) in [(150, 1), (1500, 10), (8, 8 * 1024), (60, 1000)] {
+        let origin = TestUpstream::with(move |_| async move {
+            let mut answer = Response::new(Body::from("ok"));
+            for _ in 0..lines {
+                let value = http::HeaderValue::from_str(&"v".repeat(length)).unwrap();
+                answer.headers_mut().append("set-cookie", value);
+            }
+            answer
+        });
+        let answer = ok(&h2c(origin.url()), get("/")).await;
+        let cookies = answer.headers().get_all("set-cookie").iter().count();
+        assert_eq!(cookies, lines, "{length}");
+        assert_eq!(text(answer).await, "ok");
+    }
 }

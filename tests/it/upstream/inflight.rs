@@ -1,4 +1,4 @@
-//! The bound on requests under way.
+//! Tests of the limit for concurrent requests.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 
-/// Answers once there is a permit.
+/// Responds when there is a permit.
 fn gated() -> (Arc<Semaphore>, TestUpstream) {
     let gate = Arc::new(Semaphore::new(0));
     let held = gate.clone();
@@ -32,7 +32,7 @@ fn spawned(upstream: &Upstream) -> tokio::task::JoinHandle<Result<Response, Erro
 }
 
 #[tokio::test]
-async fn one_too_many_is_refused_at_once_and_a_body_counts_to_its_end() {
+async fn rejects_requests_above_the_limit_until_a_body_has_ended() {
     let (gate, origin) = gated();
     let upstream = limited(&origin.url(), MaxInflightConfig::new(1));
     let first = spawned(&upstream);
@@ -53,7 +53,7 @@ async fn one_too_many_is_refused_at_once_and_a_body_counts_to_its_end() {
 }
 
 #[tokio::test]
-async fn those_in_the_queue_follow_and_an_heir_has_the_same_places() {
+async fn queued_requests_follow_and_a_rebuilt_upstream_shares_the_limit() {
     let (gate, origin) = gated();
     let config = MaxInflightConfig::new(1).queue(1, DEADLINE);
     let upstream = limited(&origin.url(), config.clone());
@@ -66,7 +66,7 @@ async fn those_in_the_queue_follow_and_an_heir_has_the_same_places() {
         .inherit(&upstream)
         .build()
         .unwrap();
-    // The second waits as soon as it was polled; until then the place in the queue is free.
+    // The second request takes its place in the queue at its first poll.
     tokio::task::yield_now().await;
     poll_until(DEADLINE, "refused", async || {
         let asked = tokio::time::timeout(SHORT, send(&heir, get("/"))).await;
@@ -80,7 +80,7 @@ async fn those_in_the_queue_follow_and_an_heir_has_the_same_places() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_gives_its_place_back() {
+async fn disconnected_clients_release_their_place() {
     let (_, origin) = gated();
     let upstream = limited(&origin.url(), MaxInflightConfig::new(1));
     for _ in 0..3 {

@@ -1,9 +1,9 @@
-//! Answers that are longer than one read: whole, in order, and over kept connections.
+//! Tests of responses that are longer than one read.
 
 use super::*;
 use http_body::Body as _;
 
-/// Bytes of which each tells its place.
+/// Bytes that depend on their position.
 fn pattern(length: usize) -> Vec<u8> {
     (0..length as u64 / 8 + 1)
         .flat_map(|place| place.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes())
@@ -11,7 +11,7 @@ fn pattern(length: usize) -> Vec<u8> {
         .collect()
 }
 
-/// Answers any number of requests with `declared` as length and `sent` bytes, one part after the other.
+/// Responds to any number of requests with `declared` as the length and `sent` bytes.
 fn answering(declared: usize, sent: usize, extra: &'static str) -> RawUpstream {
     RawUpstream::start(move |mut conn| async move {
         let head = format!("HTTP/1.1 200 OK\r\n{extra}Content-Length: {declared}\r\n\r\n");
@@ -29,7 +29,7 @@ fn answering(declared: usize, sent: usize, extra: &'static str) -> RawUpstream {
 }
 
 #[tokio::test]
-async fn long_answers_come_whole_over_one_connection() {
+async fn long_responses_are_complete_and_share_a_connection() {
     for length in [32_768, 40_000, 65_536, 150_000, 1_000_003] {
         let origin = answering(length, length, "");
         let upstream = plain(origin.url());
@@ -46,7 +46,7 @@ async fn long_answers_come_whole_over_one_connection() {
 }
 
 #[tokio::test]
-async fn a_long_answer_that_breaks_off_never_ends_cleanly() {
+async fn truncated_long_responses_are_errors() {
     for sent in [1, 60_000, 299_999] {
         let origin = answering(300_000, sent, "");
         let answer = send(&plain(origin.url()), get("/")).await.unwrap();
@@ -59,8 +59,8 @@ async fn a_long_answer_that_breaks_off_never_ends_cleanly() {
 }
 
 #[tokio::test]
-async fn a_connection_is_not_used_again_after_more_than_was_declared_or_after_its_close() {
-    // What is too much comes in one piece with the end.
+async fn does_not_reuse_connections_after_surplus_bytes_or_a_close() {
+    // The additional bytes arrive together with the end.
     for (sent, extra) in [(300_000, ""), (290_000, "Connection: close\r\n")] {
         let origin = answering(290_000, sent, extra);
         let upstream = plain(origin.url());
@@ -76,7 +76,7 @@ async fn a_connection_is_not_used_again_after_more_than_was_declared_or_after_it
 }
 
 #[tokio::test]
-async fn a_gap_in_a_long_answer_has_the_idle_limit() {
+async fn idle_timeout_applies_to_long_responses() {
     let origin = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\n")
@@ -97,4 +97,16 @@ async fn a_gap_in_a_long_answer_has_the_idle_limit() {
         Error::classify(error.into()).kind(),
         ErrorKind::UpstreamTimeout
     );
+}
+
+#[tokio::test]
+async fn joins_the_chunks_of_one_read() {
+    let chunks = "2\r\nab\r\n".repeat(100);
+    let origin = RawUpstream::answering(format!(
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
+    ));
+    let mut answer = send(&plain(origin.url()), get("/")).await.unwrap();
+    let frame = answer.body_mut().frame().await.unwrap().unwrap();
+    assert_eq!(frame.into_data().unwrap(), "ab".repeat(100));
+    assert!(answer.body_mut().frame().await.is_none());
 }

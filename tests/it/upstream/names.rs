@@ -1,4 +1,4 @@
-//! Names of upstreams, resolved in the background.
+//! Tests of host names that are resolved in the background.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -8,11 +8,12 @@ use dgate_core::{BoxError, BoxFuture, Exchange};
 
 use super::*;
 
-/// Answers for every host with what is set at the time; `None` fails.
+/// Returns the current addresses for every host. `None` fails.
 #[derive(Default)]
 struct Book {
     addresses: Mutex<Option<Vec<IpAddr>>>,
     asked: Mutex<usize>,
+    ttl: Duration,
 }
 
 impl Book {
@@ -37,7 +38,7 @@ impl Resolve for Book {
         let answer = match self.addresses.lock().unwrap().clone() {
             Some(addresses) => Ok(Resolved {
                 addresses,
-                ttl: Duration::ZERO,
+                ttl: self.ttl,
             }),
             None => Err("no server answers".into()),
         };
@@ -49,7 +50,7 @@ impl Resolve for Book {
 const ONE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const TWO: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 2));
 
-/// Two upstreams at one port of two addresses.
+/// Two upstreams with the same port on two addresses.
 fn pair() -> (TestUpstream, TestUpstream) {
     let one = TestUpstream::echo();
     let two = TestUpstream::echo_at(SocketAddr::new(TWO, one.addr().port()));
@@ -65,7 +66,7 @@ fn following(url: String, book: &Arc<Book>) -> Upstream {
     builder.build().unwrap()
 }
 
-/// How many of ten requests each got; none may fail.
+/// The distribution of ten requests, none of which may fail.
 async fn shares(upstream: &Upstream, origins: [&TestUpstream; 2]) -> [usize; 2] {
     let before = origins.map(|o| o.requests().len());
     for _ in 0..10 {
@@ -81,7 +82,7 @@ async fn known(book: &Book) {
 }
 
 #[tokio::test]
-async fn every_address_is_an_endpoint_and_the_name_stays_the_host() {
+async fn each_address_is_an_endpoint_with_the_original_host() {
     let (one, two) = pair();
     let book = Book::with(&[TWO, ONE, TWO]);
     let upstream = following(url(&one), &book);
@@ -93,7 +94,7 @@ async fn every_address_is_an_endpoint_and_the_name_stays_the_host() {
 }
 
 #[tokio::test]
-async fn addresses_that_come_and_go_are_followed_and_what_stays_keeps_its_connections() {
+async fn follows_changed_addresses_and_keeps_connections_to_others() {
     let (one, two) = pair();
     let book = Book::with(&[ONE]);
     let upstream = following(url(&one), &book);
@@ -104,7 +105,7 @@ async fn addresses_that_come_and_go_are_followed_and_what_stays_keeps_its_connec
         shares(&upstream, [&one, &two]).await == [5, 5]
     })
     .await;
-    // A refresh that fails, or finds nothing, changes nothing.
+    // A refresh that fails or returns no address has no effect.
     for nothing in [None, Some(&[][..])] {
         book.set(nothing);
         let asked = book.asked();
@@ -120,7 +121,7 @@ async fn addresses_that_come_and_go_are_followed_and_what_stays_keeps_its_connec
 }
 
 #[tokio::test]
-async fn an_heir_knows_the_addresses_at_once() {
+async fn a_rebuilt_upstream_keeps_the_addresses() {
     let (one, two) = pair();
     let book = Book::with(&[ONE, TWO]);
     let older = following(url(&one), &book);
@@ -136,7 +137,7 @@ async fn an_heir_knows_the_addresses_at_once() {
 }
 
 #[tokio::test]
-async fn an_address_family_that_leads_nowhere_costs_nothing() {
+async fn an_unreachable_address_family_costs_no_time() {
     let origin = TestUpstream::echo();
     let book = Book::with(&[IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), ONE]);
     let upstream = following(url(&origin), &book);
@@ -148,7 +149,37 @@ async fn an_address_family_that_leads_nowhere_costs_nothing() {
 }
 
 #[tokio::test]
-async fn a_hook_that_names_the_url_means_its_endpoints() {
+async fn refused_connections_trigger_a_new_lookup() {
+    let (one, two) = pair();
+    let book = Arc::new(Book {
+        ttl: Duration::from_secs(600),
+        ..Book::default()
+    });
+    book.set(Some(&[ONE]));
+    let upstream = following(url(&one), &book);
+    known(&book).await;
+    assert_eq!(shares(&upstream, [&one, &two]).await, [10, 0]);
+    // Like a recreated container with another address.
+    book.set(Some(&[TWO]));
+    drop(one);
+    poll_until(DEADLINE, "the new address", async || {
+        send(&upstream, get("/")).await.is_ok()
+    })
+    .await;
+    assert_eq!(book.asked(), 2);
+}
+
+#[tokio::test]
+async fn connections_resolve_unknown_names_themselves() {
+    let origin = TestUpstream::echo();
+    let book = Book::with(&[ONE]);
+    // The background resolution has not returned yet.
+    let upstream = following(url(&origin), &book);
+    text(send(&upstream, get("/")).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_url_from_a_hook_refers_to_its_endpoints() {
     let (one, two) = pair();
     let book = Book::with(&[ONE]);
     let upstream = following(url(&one), &book);
@@ -163,7 +194,7 @@ async fn a_hook_that_names_the_url_means_its_endpoints() {
 }
 
 #[tokio::test]
-async fn looking_up_ends_with_the_upstream() {
+async fn lookups_end_with_the_upstream() {
     let book = Book::with(&[ONE]);
     let upstream = following("http://orders.test:9".to_owned(), &book);
     known(&book).await;

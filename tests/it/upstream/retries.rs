@@ -1,4 +1,4 @@
-//! Trying again: what, when, how often and with which body.
+//! Tests of retries: conditions, number, pauses and bodies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -28,7 +28,7 @@ fn retrying(url: &str, change: serde_json::Value) -> Upstream {
         .unwrap()
 }
 
-/// Answers with these statuses in turn, the last for ever.
+/// Responds with these statuses in turn, and then always with the last one.
 fn answers(statuses: &'static [u16]) -> TestUpstream {
     let turn = Arc::new(AtomicUsize::new(0));
     TestUpstream::with(move |req: RecordedRequest| {
@@ -41,7 +41,7 @@ fn answers(statuses: &'static [u16]) -> TestUpstream {
 }
 
 #[tokio::test]
-async fn methods_that_may_be_sent_twice_are_tried_again_after_a_503() {
+async fn retries_idempotent_methods_after_a_503() {
     for (method, tries, status) in [
         (Method::GET, 3, 200),
         (Method::HEAD, 3, 200),
@@ -66,7 +66,7 @@ async fn methods_that_may_be_sent_twice_are_tried_again_after_a_503() {
 }
 
 #[tokio::test]
-async fn the_last_answer_is_given_when_all_tries_are_used() {
+async fn returns_the_last_response_after_all_attempts() {
     for (attempts, tries) in [(0, 1), (1, 2), (2, 3), (4, 5)] {
         let origin = answers(&[503]);
         let upstream = retrying(&origin.url(), serde_json::json!({"attempts": attempts}));
@@ -76,7 +76,7 @@ async fn the_last_answer_is_given_when_all_tries_are_used() {
 }
 
 #[tokio::test]
-async fn only_the_conditions_that_are_listed_are_worth_a_try() {
+async fn retries_only_for_configured_conditions() {
     let origin = answers(&[503, 200]);
     let upstream = retrying(&origin.url(), serde_json::json!({"on": ["reset", 502]}));
     assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 503);
@@ -86,7 +86,7 @@ async fn only_the_conditions_that_are_listed_are_worth_a_try() {
 }
 
 #[tokio::test]
-async fn a_reset_is_tried_again_unless_the_method_may_have_done_something() {
+async fn retries_resets_only_for_idempotent_methods() {
     for (method, tries) in [(Method::GET, 3), (Method::POST, 1)] {
         let origin = RawUpstream::start(|mut conn| async move {
             conn.read_head().await?;
@@ -105,7 +105,7 @@ async fn a_reset_is_tried_again_unless_the_method_may_have_done_something() {
 }
 
 #[tokio::test]
-async fn a_connection_that_cannot_be_made_is_tried_again_for_every_method() {
+async fn retries_connect_errors_for_every_method() {
     for method in [Method::GET, Method::POST] {
         let closed = ClosedPort::new();
         let upstream = retrying(&format!("http://{}", closed.addr()), serde_json::json!({}));
@@ -120,7 +120,7 @@ async fn a_connection_that_cannot_be_made_is_tried_again_for_every_method() {
 }
 
 #[tokio::test]
-async fn a_post_finds_the_endpoint_that_takes_a_connection() {
+async fn a_post_finds_the_reachable_endpoint() {
     let (closed, origin) = (ClosedPort::new(), TestUpstream::echo());
     let upstream = Upstream::builder()
         .endpoint(format!("http://{}", closed.addr()))
@@ -129,7 +129,7 @@ async fn a_post_finds_the_endpoint_that_takes_a_connection() {
         .build()
         .unwrap();
     for _ in 0..6 {
-        // Larger than what may be kept: nothing of it was read yet.
+        // The body is larger than the retry buffer, but was not read yet.
         let answer = send(&upstream, request(Method::POST, "/", "a whole body"))
             .await
             .unwrap();
@@ -139,7 +139,7 @@ async fn a_post_finds_the_endpoint_that_takes_a_connection() {
 }
 
 #[tokio::test]
-async fn the_next_try_goes_to_an_endpoint_not_tried_yet() {
+async fn retries_use_another_endpoint() {
     let (bad, good) = (answers(&[503]), answers(&[200]));
     let upstream = Upstream::builder()
         .weighted(bad.url(), 50)
@@ -156,7 +156,7 @@ async fn the_next_try_goes_to_an_endpoint_not_tried_yet() {
 }
 
 #[tokio::test]
-async fn a_small_body_is_sent_again_byte_for_byte() {
+async fn replays_small_bodies() {
     let whole: Vec<u8> = (0..60_000u32).map(|n| (n * 31 % 251) as u8).collect();
     let streamed = {
         let pieces: Vec<_> = whole
@@ -186,7 +186,7 @@ async fn a_small_body_is_sent_again_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn a_body_above_max_body_streams_once() {
+async fn large_bodies_stream_once() {
     let whole = vec![b'x'; 5000];
     let pieces: Vec<_> = whole
         .chunks(100)
@@ -208,8 +208,13 @@ async fn a_body_above_max_body_streams_once() {
 }
 
 #[tokio::test]
-async fn a_retry_after_is_obeyed_up_to_the_longest_pause() {
-    for (seconds, tries) in [(0, 2), (2, 1)] {
+async fn respects_retry_after_up_to_the_maximum_pause() {
+    for (wait, tries) in [
+        ("0", 2),
+        ("2", 1),
+        ("Fri, 31 Dec 1999 23:59:59 GMT", 2),
+        ("Fri, 31 Dec 9999 23:59:59 GMT", 1),
+    ] {
         let turn = Arc::new(AtomicUsize::new(0));
         let origin = TestUpstream::with(move |_| {
             let status = if turn.fetch_add(1, SeqCst) == 0 {
@@ -219,7 +224,7 @@ async fn a_retry_after_is_obeyed_up_to_the_longest_pause() {
             };
             let answer = http::Response::builder()
                 .status(status)
-                .header("retry-after", seconds);
+                .header("retry-after", wait);
             async move { answer.body(Body::empty()).unwrap() }
         });
         let upstream = retrying(&origin.url(), serde_json::json!({}));
@@ -229,9 +234,9 @@ async fn a_retry_after_is_obeyed_up_to_the_longest_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_hundred_clients_amplify_by_no_more_than_the_budget() {
+async fn the_budget_limits_additional_requests_of_many_clients() {
     let turn = Arc::new(AtomicUsize::new(0));
-    // Every second request fails, so that without a budget there would be nearly as many again.
+    // Every second request fails. Without a budget, there would be nearly twice as many requests.
     let origin = TestUpstream::with(move |_| {
         let status = [503, 200][turn.fetch_add(1, SeqCst) % 2];
         let answer = http::Response::builder().status(status);
@@ -258,7 +263,7 @@ async fn two_hundred_clients_amplify_by_no_more_than_the_budget() {
 }
 
 #[tokio::test]
-async fn a_budget_bounds_the_retries_of_a_failing_service() {
+async fn the_budget_limits_retries_of_a_failing_service() {
     let origin = answers(&[503]);
     let budget = serde_json::json!({"attempts": 1, "budget": {"ratio": 0.2, "min_per_sec": 0}});
     let upstream = retrying(&origin.url(), budget);
@@ -269,7 +274,7 @@ async fn a_budget_bounds_the_retries_of_a_failing_service() {
 }
 
 #[tokio::test]
-async fn each_try_has_its_limit_and_the_request_one_for_all() {
+async fn applies_timeouts_per_attempt_and_per_request() {
     let silent = RawUpstream::silent();
     let per_try = retrying(
         &silent.url(),
@@ -300,7 +305,7 @@ async fn each_try_has_its_limit_and_the_request_one_for_all() {
 }
 
 #[tokio::test]
-async fn a_post_that_came_back_unsent_is_whole_at_the_next_endpoint() {
+async fn unsent_posts_are_complete_at_the_next_endpoint() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gone = format!("http://{}", listener.local_addr().unwrap());
     let closed = tokio::spawn(async move {
@@ -316,7 +321,7 @@ async fn a_post_that_came_back_unsent_is_whole_at_the_next_endpoint() {
         .retry(retry(serde_json::json!({})))
         .build()
         .unwrap();
-    // One each: then the first endpoint has closed the connection that is kept, and takes no other.
+    // One request for each endpoint. Afterwards, the first endpoint closes its idle connection and accepts no other.
     for _ in 0..2 {
         let answer = send(&upstream, request(Method::POST, "/", Body::empty())).await;
         text(answer.unwrap()).await;
@@ -339,8 +344,8 @@ async fn a_post_that_came_back_unsent_is_whole_at_the_next_endpoint() {
     }
 }
 
-/// The body of an answer whose end comes late to those who send the request: they read on meanwhile, as an HTTP/2
-/// connection on another thread may.
+/// A response body that ends late for the sender, which continues to read the request in the meantime, as an HTTP/2
+/// connection on another thread may do.
 struct ReadsOn(Body);
 
 impl http_body::Body for ReadsOn {
@@ -362,7 +367,7 @@ impl Drop for ReadsOn {
 }
 
 #[tokio::test]
-async fn a_body_that_the_last_attempt_still_reads_is_sent_again_from_its_start() {
+async fn replays_bodies_that_the_last_attempt_still_reads() {
     let tries = Arc::new(AtomicUsize::new(0));
     let inner = tower::service_fn(move |req: Request| {
         let first = tries.fetch_add(1, SeqCst) == 0;
@@ -378,7 +383,7 @@ async fn a_body_that_the_last_attempt_still_reads_is_sent_again_from_its_start()
             Ok(answer.body(Body::new(ReadsOn(body)))?)
         }
     });
-    // The first piece can be kept, both cannot.
+    // The buffer is large enough for the first chunk, but not for both.
     let config = retry(serde_json::json!({"max_body": 5}));
     let stack = Pipeline::builder()
         .layer(RetryLayer::new(config))

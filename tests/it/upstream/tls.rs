@@ -1,4 +1,4 @@
-//! HTTPS towards upstreams: whom it trusts, and which HTTP the two agree on.
+//! Tests of HTTPS to upstreams: trust, and the negotiated HTTP version.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use dgate_core::upstream::{Protocol, TlsConfig};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
@@ -23,11 +23,15 @@ pub(crate) fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Takes TLS connections as `localhost`, under a certificate of this authority.
+/// Accepts TLS connections as `localhost` with a certificate of this authority.
 pub(crate) fn acceptor(authority: &Authority, alpn: &[&str]) -> TlsAcceptor {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     let certificate = params.signed_by(&key, authority).unwrap();
+    showing(&certificate, &key, alpn)
+}
+
+fn showing(certificate: &Certificate, key: &KeyPair, alpn: &[&str]) -> TlsAcceptor {
     let provider = Arc::new(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -42,9 +46,12 @@ pub(crate) fn acceptor(authority: &Authority, alpn: &[&str]) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// Answers with the version it was asked in.
+/// Responds with the HTTP version of the request.
 async fn serve(authority: &Authority, alpn: &[&str]) -> SocketAddr {
-    let acceptor = acceptor(authority, alpn);
+    serve_with(acceptor(authority, alpn)).await
+}
+
+async fn serve_with(acceptor: TlsAcceptor) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -86,7 +93,7 @@ fn secure(host: &str, addr: SocketAddr, protocol: Protocol, tls: TlsConfig) -> U
 }
 
 #[tokio::test]
-async fn alpn_decides_which_http_is_spoken() {
+async fn alpn_selects_the_http_version() {
     let authority = authority();
     for (protocol, alpn, spoken) in [
         (Protocol::Auto, &["h2", "http/1.1"][..], "HTTP/2.0"),
@@ -105,7 +112,7 @@ async fn alpn_decides_which_http_is_spoken() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_refused() {
+async fn rejects_certificates_of_other_authorities() {
     let addr = serve(&authority(), &[]).await;
     for tls in [trusting(&authority()), TlsConfig::default()] {
         let error = send(&secure("localhost", addr, Protocol::Auto, tls), get("/")).await;
@@ -113,8 +120,35 @@ async fn a_certificate_of_another_authority_is_refused() {
     }
 }
 
+/// A self-signed certificate for `localhost` that is marked as an authority, like those of `openssl req -x509`.
+fn self_signed(change: impl Fn(&mut CertificateParams)) -> (Certificate, KeyPair) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    change(&mut params);
+    (params.self_signed(&key).unwrap(), key)
+}
+
 #[tokio::test]
-async fn the_name_in_the_certificate_counts_unless_another_is_set_or_none_is_checked() {
+async fn accepts_trusted_self_signed_certificates() {
+    let ask = async |shown: &(Certificate, KeyPair), trusted: &Certificate, host| {
+        let addr = serve_with(showing(&shown.0, &shown.1, &[])).await;
+        let mut tls = TlsConfig::default();
+        tls.ca_cert = Some(trusted.pem());
+        send(&secure(host, addr, Protocol::Auto, tls), get("/")).await
+    };
+    let own = self_signed(|_| ());
+    assert_eq!(ask(&own, &own.0, "localhost").await.unwrap().status(), 200);
+    // With another name, of another server, or expired.
+    assert!(ask(&own, &own.0, "127.0.0.1").await.is_err());
+    let other = self_signed(|_| ());
+    assert!(ask(&own, &other.0, "localhost").await.is_err());
+    let old = self_signed(|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1));
+    assert!(ask(&old, &old.0, "localhost").await.is_err());
+}
+
+#[tokio::test]
+async fn verifies_the_configured_server_name() {
     let authority = authority();
     let addr = serve(&authority, &[]).await;
     let ask = async |tls| send(&secure("127.0.0.1", addr, Protocol::Auto, tls), get("/")).await;
@@ -131,7 +165,7 @@ async fn the_name_in_the_certificate_counts_unless_another_is_set_or_none_is_che
 }
 
 #[test]
-fn settings_that_do_not_parse_are_refused_when_they_are_written() {
+fn rejects_invalid_tls_settings() {
     let mut no_pem = TlsConfig::default();
     no_pem.ca_cert = Some("no certificate".to_owned());
     let mut half = TlsConfig::default();
@@ -145,4 +179,30 @@ fn settings_that_do_not_parse_are_refused_when_they_are_written() {
                 .is_err()
         );
     }
+}
+
+#[tokio::test]
+async fn takes_a_connection_that_becomes_free_during_a_handshake() {
+    let acceptor = acceptor(&authority(), &[]);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        let (first, _) = listener.accept().await.unwrap();
+        let _without_handshake = listener.accept().await.unwrap();
+        let stream = TokioIo::new(acceptor.accept(first).await.unwrap());
+        let ok = service_fn(|_| async { Ok::<_, std::io::Error>(Response::new(Body::from("ok"))) });
+        let _ = auto::Builder::new(TokioExecutor::new())
+            .serve_connection(stream, ok)
+            .await;
+    });
+    let tls: TlsConfig = serde_json::from_value(serde_json::json!({"skip_verify": true})).unwrap();
+    let upstream = Upstream::builder()
+        .endpoint(url)
+        .tls(tls)
+        .protocol(Protocol::Http1);
+    let limits = timeouts(serde_json::json!({"connect": "10m"}));
+    let upstream = upstream.timeouts(&limits).build().unwrap();
+    let one = |_| async { text(send(&upstream, get("/")).await.unwrap()).await };
+    let both = futures_util::future::join_all((0..2).map(one));
+    assert_eq!(within("both responses", both).await, ["ok", "ok"]);
 }

@@ -1,4 +1,4 @@
-//! Time limits while the body of a request is arriving: who sends is not cut off, and who has stopped is to blame.
+//! Tests of timeouts during uploads. An active upload is not interrupted, and a stalled one is an error of the client.
 
 use std::time::Instant;
 
@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::*;
 
-/// A paused clock that only a test moves. By itself tokio moves one on whenever the runtime has nothing to do, as when
-/// it waits for an upstream in another thread; it does not while a blocking task runs.
+/// A paused clock that only the test advances. By default, tokio advances a paused clock whenever the runtime is idle,
+/// for example while it waits for an upstream in another thread, but not while a blocking task runs.
 struct Clock(#[allow(dead_code, reason = "ends the task when it is dropped")] Hold);
 
 type Hold = std::sync::mpsc::Sender<()>;
@@ -26,7 +26,7 @@ impl Clock {
     }
 }
 
-/// Waits for what other threads do, in real time.
+/// Waits for other threads in real time.
 async fn until(what: &str, done: impl Fn() -> bool) {
     let begun = Instant::now();
     while !done() {
@@ -52,7 +52,7 @@ fn upload(upstream: &Upstream, body: Body) -> tokio::task::JoinHandle<Result<Sta
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_that_goes_on_is_not_cut_off() {
+async fn does_not_interrupt_active_uploads() {
     for limit in ["request", "attempt"] {
         let clock = Clock::stopped();
         let origin = RawUpstream::start(|mut conn| async move {
@@ -68,7 +68,7 @@ async fn an_upload_that_goes_on_is_not_cut_off() {
         let (feed, body) = fed();
         let answer = upload(&upstream, body);
         for piece in ["first", "second", "third", "fourth"] {
-            // It fails only when the upload was cut off, which the answer tells better.
+            // This fails only if the upload was interrupted, which the response shows more clearly.
             let _ = feed.send(piece);
             until(piece, || arrived(&origin, piece) || answer.is_finished()).await;
             clock.pass(1500).await;
@@ -82,7 +82,7 @@ async fn an_upload_that_goes_on_is_not_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_stops_sending_is_told_so_and_opens_no_circuit() {
+async fn stalled_uploads_are_client_errors_and_open_no_circuit() {
     for (limit, scope) in [
         ("request", "endpoint"),
         ("attempt", "endpoint"),
@@ -117,14 +117,14 @@ async fn a_client_that_stops_sending_is_told_so_and_opens_no_circuit() {
                 (408, Origin::Client)
             );
         }
-        // And none of them was sent again.
+        // None of them was sent again.
         assert_eq!(origin.connections(), 3);
         assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upstream_that_stops_reading_is_to_blame() {
+async fn upstreams_that_stop_reading_cause_upstream_errors() {
     let clock = Clock::stopped();
     let origin = RawUpstream::start(|mut conn| async move { conn.stall().await });
     let upstream = Upstream::builder()

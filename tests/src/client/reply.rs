@@ -1,9 +1,9 @@
-//! [`Reply`], an answer read from bytes by RFC 9112, and [`Broken`], one that is none. Strict: what
-//! a browser would forgive is refused here.
+//! [`Reply`] is a response parsed according to RFC 9112, and [`Broken`] a malformed one. The parser is stricter than
+//! browsers.
 
 use std::fmt;
 
-/// One complete answer.
+/// A complete response.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Reply {
@@ -11,31 +11,31 @@ pub struct Reply {
     pub status: u16,
     /// The reason phrase, which may be empty.
     pub reason: String,
-    /// The fields in the order and spelling in which they came.
+    /// The headers in their original order and spelling.
     pub headers: Vec<(String, String)>,
     /// The body without its framing.
     pub body: Vec<u8>,
     /// The trailers of a chunked body.
     pub trailers: Vec<(String, String)>,
-    /// The interim answers before it (100, 103), by status.
+    /// The statuses of the interim responses before it (100, 103).
     pub interim: Vec<u16>,
-    /// All of it as it came, interim answers included.
+    /// The original bytes, including interim responses.
     pub raw: Vec<u8>,
 }
 
 impl Reply {
-    /// The first value of this name, in any case.
+    /// The first value of a header. The name is case-insensitive.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers_named(name).next()
     }
 
-    /// All values of this name, in any case, one per line of the head.
+    /// All values of a header, one per line. The name is case-insensitive.
     pub fn headers_named(&self, name: &str) -> impl Iterator<Item = &str> {
         let same = move |(n, _): &&(String, String)| n.eq_ignore_ascii_case(name);
         self.headers.iter().filter(same).map(|(_, v)| v.as_str())
     }
 
-    /// The body as text, invalid UTF-8 replaced.
+    /// The body as text. Invalid UTF-8 is replaced.
     pub fn text(&self) -> String {
         lossy(&self.body)
     }
@@ -43,7 +43,7 @@ impl Reply {
     /// The body as JSON.
     ///
     /// # Panics
-    /// With the body, if it is none.
+    /// With the body, if it is not valid JSON.
     pub fn json(&self) -> serde_json::Value {
         match serde_json::from_slice(&self.body) {
             Ok(value) => value,
@@ -52,18 +52,18 @@ impl Reply {
     }
 }
 
-/// An answer that is none.
+/// A malformed or incomplete response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Broken {
-    /// What was wrong.
+    /// The reason.
     pub cause: Cause,
-    /// What had come of it.
+    /// The received bytes.
     pub raw: Vec<u8>,
 }
 
 impl Broken {
-    /// Its head, if that was whole: the first one, be it interim.
+    /// The head if it was complete. This may be that of an interim response.
     pub fn head(&self) -> Option<Reply> {
         head(&self.raw).ok().flatten().map(|(reply, _)| reply)
     }
@@ -82,23 +82,23 @@ impl fmt::Display for Broken {
     }
 }
 
-/// Why an answer is [`Broken`].
+/// The reason for a [`Broken`] response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The peer closed before the end that the framing promised.
+    /// The peer closed the connection before the end of the message.
     Closed,
     /// The peer reset the connection.
     Reset,
-    /// The time was over.
+    /// The timeout was exceeded.
     Deadline,
-    /// The bytes are not HTTP/1.1; the text says where.
+    /// The bytes are not valid HTTP/1.1. The text names the problem.
     Malformed(String),
 }
 
 pub(super) type Parsed<T> = Result<Option<(T, usize)>, String>;
 
-/// One whole response at the start of `bytes`, and its length; `None` if more must come.
+/// Parses a complete response at the start of `bytes`, and returns its length. `None` if more data is needed.
 pub(super) fn response(bytes: &[u8], method: &str, ended: bool) -> Parsed<Reply> {
     let (mut interim, mut start) = (Vec::new(), 0);
     loop {
@@ -160,7 +160,7 @@ fn fields<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<(String, Strin
 
 type BodyParts = (Vec<u8>, Vec<(String, String)>, usize);
 
-/// The body by RFC 9112 §6.3, its trailers, and its length on the wire.
+/// Parses the body according to RFC 9112 §6.3. Returns it with its trailers and its length in bytes.
 fn body(
     reply: &Reply,
     bytes: &[u8],
@@ -202,7 +202,7 @@ fn chunked(bytes: &[u8]) -> Result<Option<BodyParts>, String> {
         if size == 0 {
             break;
         }
-        // Split rather than indexed, since a lying size may overflow any sum.
+        // Split instead of indexed, because a wrong chunk size may cause an overflow.
         let Some((data, rest)) = bytes[at..].split_at_checked(size) else {
             return Ok(None);
         };
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_interim_answers_fields_and_trailers() {
+    fn keeps_interim_responses_headers_and_trailers() {
         let reply = parsed(
             "HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 200 OK\r\nX-A: 1\r\nx-a:\t2 \r\nTransfer-Encoding: chunked\r\n\r\n0\r\nDigest: z\r\n\r\n",
             "GET",
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_not_well_formed() {
+    fn rejects_malformed_responses() {
         for answer in [
             "HTTP/1.0 200 OK\r\n\r\n",
             "HTTP/1.1 2000 OK\r\n\r\n",
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_of_an_answer_waits_for_more() {
+    fn incomplete_responses_need_more_data() {
         let whole =
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nT: x\r\n\r\n";
         for end in 0..whole.len() {

@@ -1,7 +1,7 @@
-//! [`RawUpstream`]: a TCP script in place of an origin, for what no well-behaved server does.
+//! [`RawUpstream`]: runs a TCP script instead of an HTTP server, to simulate misbehaviour.
 //!
-//! The script runs once per accepted connection and owns it; every byte it reads is kept. It sees
-//! bytes, so it is also the place to assert what went over the wire exactly.
+//! The script runs once per accepted connection. All bytes that it reads are recorded, so tests can check the exact
+//! bytes on the wire.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
@@ -31,16 +31,16 @@ use tokio::net::TcpStream;
 
 use super::{FREE_PORT, Origin, locked};
 
-/// Runs a script on each connection to a free loopback port. Ends on drop, connections included.
+/// Runs a script for each connection to a free loopback port. Ends on drop, with all connections.
 pub struct RawUpstream {
     origin: Origin,
     log: Arc<Mutex<Vec<Record>>>,
 }
 
 impl RawUpstream {
-    /// Runs `script` on each connection. When it returns, the connection is closed as by a process
-    /// that ends: with a reset if bytes were left unread. Its error is kept in
-    /// [`failures`](Self::failures), not raised: that the gateway hangs up is often the point.
+    /// Runs `script` for each connection. Afterwards, the connection is closed as if the process had ended: with a
+    /// reset if there are unread bytes. Errors are stored in [`failures`](Self::failures) and not raised, because tests
+    /// often expect the gateway to disconnect.
     pub fn start<F, Fut>(script: F) -> Self
     where
         F: Fn(RawConn) -> Fut + Send + 'static,
@@ -75,7 +75,7 @@ impl RawUpstream {
         Self { origin, log }
     }
 
-    /// Reads one request head, writes `answer` whatever was asked, and closes.
+    /// Reads one request head, sends a fixed response, and closes the connection.
     pub fn answering(answer: impl Into<Vec<u8>>) -> Self {
         let answer: Arc<[u8]> = answer.into().into();
         Self::start(move |mut conn| {
@@ -88,28 +88,27 @@ impl RawUpstream {
         })
     }
 
-    /// Accepts, reads everything, and never answers.
+    /// Accepts connections and reads everything, but never responds.
     pub fn silent() -> Self {
         Self::start(|mut conn| async move { conn.hold().await })
     }
 
-    /// Where it listens.
+    /// Its address.
     pub fn addr(&self) -> SocketAddr {
         self.origin.addr
     }
 
-    /// Where it listens, as `http://127.0.0.1:port`.
+    /// Its address as `http://127.0.0.1:port`.
     pub fn url(&self) -> String {
         format!("http://{}", self.addr())
     }
 
-    /// How many connections were accepted so far.
+    /// Number of accepted connections so far.
     pub fn connections(&self) -> usize {
         locked(&self.log).len()
     }
 
-    /// What connection `index` (from 0) was sent, as far as the script has read it; empty if there
-    /// is no such connection yet.
+    /// The bytes that the script has read from connection `index` (from 0). Empty if the connection does not exist yet.
     pub fn received(&self, index: usize) -> Vec<u8> {
         locked(&self.log)
             .get(index)
@@ -117,7 +116,7 @@ impl RawUpstream {
             .unwrap_or_default()
     }
 
-    /// The scripts that ended with an error, as (connection, error).
+    /// The scripts that failed, as (connection, error).
     pub fn failures(&self) -> Vec<(usize, String)> {
         let log = locked(&self.log);
         log.iter()
@@ -127,23 +126,23 @@ impl RawUpstream {
     }
 }
 
-/// One accepted connection, in the hands of the script.
+/// An accepted connection for a script.
 pub struct RawConn {
     stream: TcpStream,
     index: usize,
-    // Read from the socket and not yet handed to the script.
+    // Data that was read from the socket but not by the script yet.
     unread: Vec<u8>,
     log: Arc<Mutex<Vec<Record>>>,
 }
 
 impl RawConn {
-    /// The number of this connection, from 0.
+    /// The number of this connection, starting at 0.
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// The next message head, up to and with its empty line, at most 1 MiB. `UnexpectedEof` if the
-    /// peer ends before one.
+    /// Reads the next message head including its empty line, up to 1 MiB. Fails with `UnexpectedEof` if the peer closes
+    /// before.
     pub async fn read_head(&mut self) -> io::Result<String> {
         loop {
             if let Some(at) = self.unread.windows(4).position(|w| w == b"\r\n\r\n") {
@@ -157,7 +156,7 @@ impl RawConn {
         }
     }
 
-    /// Exactly the next `n` bytes. `UnexpectedEof` if the peer ends before them.
+    /// Reads exactly `n` bytes. Fails with `UnexpectedEof` if the peer closes before.
     pub async fn read_exact(&mut self, n: usize) -> io::Result<Vec<u8>> {
         while self.unread.len() < n {
             self.fill().await?;
@@ -165,7 +164,7 @@ impl RawConn {
         Ok(self.unread.drain(..n).collect())
     }
 
-    /// Everything up to the peer's end.
+    /// Reads everything until the peer closes.
     pub async fn read_to_end(&mut self) -> io::Result<Vec<u8>> {
         loop {
             match self.fill().await {
@@ -178,12 +177,12 @@ impl RawConn {
         }
     }
 
-    /// Writes all of it.
+    /// Writes all bytes.
     pub async fn write(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
         self.stream.write_all(bytes.as_ref()).await
     }
 
-    /// Writes `piece` bytes at a time with `pause` between: a slow upstream.
+    /// Writes `piece` bytes at a time with a `pause` in between, like a slow upstream.
     pub async fn trickle(
         &mut self,
         bytes: impl AsRef<[u8]>,
@@ -197,19 +196,18 @@ impl RawConn {
         Ok(())
     }
 
-    /// Reads nothing and writes nothing for as long as the upstream lives: the peer's writes fill
-    /// the socket buffers.
+    /// Neither reads nor writes while the upstream exists, so that the peer's writes fill the socket buffers.
     pub async fn stall(&mut self) -> io::Result<()> {
         std::future::pending().await
     }
 
-    /// Writes nothing and reads on until the peer ends: silent, and a witness of the hang-up.
+    /// Reads until the peer closes, without writing.
     pub async fn hold(&mut self) -> io::Result<()> {
         self.read_to_end().await.map(drop)
     }
 
-    /// Ends our side properly (FIN) and waits for the peer's end, so that unread bytes do not turn
-    /// it into a reset. At most 10 s.
+    /// Closes the sending side (FIN) and waits until the peer closes, so that unread bytes do not cause a reset. At
+    /// most 10 s.
     pub async fn close(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         match tokio::time::timeout(Duration::from_secs(10), self.hold()).await {
@@ -218,7 +216,7 @@ impl RawConn {
         }
     }
 
-    /// Ends with a reset (RST), as a crashed or hostile peer does.
+    /// Closes the connection with a reset (RST), like a peer that crashes.
     pub async fn reset(self) -> io::Result<()> {
         self.stream.set_zero_linger()
     }
@@ -278,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_one_runs_into_the_deadline_and_sees_the_hang_up() {
+    async fn silent_upstreams_cause_a_timeout_and_see_the_disconnect() {
         let upstream = RawUpstream::silent();
         let mut conn = Conn::open(upstream.addr())
             .await

@@ -1,4 +1,4 @@
-//! The stream whose small writes wait, and how it sends.
+//! A stream whose small writes wait for the batch.
 
 use super::{STRICT, enqueue, flush, keep_spare, spare};
 use parking_lot::{Mutex, MutexGuard};
@@ -15,12 +15,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// What is copied to wait; more goes out at once and by reference.
+/// Larger writes are sent at once, without a copy.
 const MOST_BYTES: usize = 16 * 1024;
-/// Slices of one `writev`; the kernel takes 1,024.
+/// Maximum number of slices per `writev`; the kernel accepts 1,024.
 const SLICES: usize = 64;
 
-/// A TCP stream whose small writes wait for those of others. Flushing does not hurry it, but shutting it down does.
+/// A TCP stream whose small writes wait for those of other connections. A flush does not send them earlier; a shutdown
+/// does.
 #[derive(Debug)]
 pub struct BatchedStream {
     read: OwnedReadHalf,
@@ -29,28 +30,28 @@ pub struct BatchedStream {
 
 #[derive(Debug)]
 pub(super) struct Out {
-    /// Always present, but for the moment in which it is dropped.
+    /// `None` only while the stream is dropped.
     half: Option<OwnedWriteHalf>,
     waiting: Mutex<Waiting>,
-    /// The kernel had no room, so that the owner has to send the rest, or there is an error for it. Changes under
-    /// the lock, and is looked at without it.
+    /// The kernel buffer is full, so the owner has to send the rest, or an error waits for the owner. Written under the
+    /// lock, read without it.
     stuck: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     bytes: Vec<u8>,
-    /// Of them.
+    /// Number of these bytes that are sent.
     sent: usize,
-    /// It is in a batch.
+    /// Whether the connection is in a batch.
     queued: bool,
-    /// For the owner's next write or flush; then nothing else waits.
+    /// Reported to the owner's next write or flush. Nothing else waits then.
     error: Option<io::Error>,
     owner: Option<Waker>,
 }
 
 impl BatchedStream {
-    /// Around a connected stream.
+    /// Wraps a connected stream.
     pub fn new(stream: TcpStream) -> Self {
         let (read, write) = stream.into_split();
         Self {
@@ -75,7 +76,7 @@ impl Out {
         self.half.as_ref().map(AsRef::as_ref)
     }
 
-    /// One write of what waits and of `more`, if the kernel has room.
+    /// Writes the waiting bytes and `more` once, if the kernel has room.
     fn try_write(&self, waiting: &Waiting, more: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tcp) = self.tcp() else {
             return Err(io::ErrorKind::NotConnected.into());
@@ -94,7 +95,7 @@ impl Out {
         }
     }
 
-    /// The turn of a connection that waited.
+    /// Sends the waiting bytes when the batch is flushed.
     pub(super) fn send(&self) {
         let mut waiting = self.waiting.lock();
         waiting.queued = false;
@@ -118,7 +119,7 @@ impl Out {
         }
     }
 
-    /// Sends what waits, all of it.
+    /// Sends all waiting bytes.
     fn poll_send(&self, waiting: &mut Waiting, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while waiting.sent < waiting.bytes.len() {
             let sent = ready!(self.poll_write(waiting, &[], cx))?;
@@ -128,7 +129,7 @@ impl Out {
         Poll::Ready(Ok(()))
     }
 
-    /// What stopped the owner, if anything did: an error, or that there is no room yet.
+    /// Reports why the owner cannot go on, if so: an error, or a full kernel buffer.
     fn poll_stuck(&self, waiting: &mut Waiting, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.stuck.load(Relaxed) {
             return Poll::Ready(Ok(()));
@@ -140,7 +141,7 @@ impl Out {
         self.poll_send(waiting, cx)
     }
 
-    /// Everything has gone, or cannot go any more.
+    /// Discards the waiting bytes after they were sent, or after an error.
     fn clear(&self, waiting: &mut Waiting) {
         self.stuck.store(false, Relaxed);
         waiting.sent = 0;
@@ -156,7 +157,7 @@ impl Out {
         self.stuck.store(true, Relaxed);
     }
 
-    /// [`Self::try_write`], waiting for room.
+    /// Like [`Self::try_write`], but waits for room.
     fn poll_write(
         &self,
         waiting: &Waiting,
@@ -175,7 +176,7 @@ impl Out {
         }
     }
 
-    /// Copies and waits for the batch; without one it sends.
+    /// Copies the bytes and waits for the batch. Without a batch, sends them.
     fn queue(
         self: &Arc<Self>,
         mut waiting: MutexGuard<'_, Waiting>,
@@ -207,7 +208,7 @@ impl Out {
                 Poll::Ready(Ok(()))
             }
             None => {
-                // What the kernel does not take now, a later poll sends.
+                // A later poll sends what the kernel does not accept now.
                 let sent = self.poll_send(&mut waiting, cx);
                 if sent.is_pending() {
                     self.stuck.store(true, Relaxed);
@@ -221,7 +222,7 @@ impl Out {
 
 impl Drop for Out {
     fn drop(&mut self) {
-        // Closing says it all; dropped as it is, the half would shut down first, by one more system call.
+        // Closing the socket is enough. Dropping the half would first shut it down, which costs another system call.
         if let Some(half) = self.half.take() {
             half.forget();
         }
@@ -234,7 +235,7 @@ impl AsyncRead for BatchedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // A connection at rest is polled for reads alone.
+        // An idle connection is polled for reads only.
         if self.out.stuck.load(Relaxed) {
             let mut waiting = self.out.waiting.lock();
             if let Poll::Ready(Err(error)) = self.out.poll_stuck(&mut waiting, cx) {
@@ -273,7 +274,7 @@ impl AsyncWrite for BatchedStream {
             let before = waiting.bytes.len() - waiting.sent;
             let written = ready!(out.poll_write(&waiting, bufs, cx))?;
             if written <= before {
-                // Of the new bytes none.
+                // None of the new bytes were written.
                 waiting.sent += written;
                 continue;
             }

@@ -1,5 +1,5 @@
-//! `error_handler`: an answer when there is no response, because of a network failure, a timeout, an open
-//! breaker, a limit or a failed hook. Retries are over by then.
+//! `error_handler`: responds if there is no response because of a network error, a timeout, an open circuit breaker, a
+//! limit or a failed hook. It runs after the last retry.
 //!
 //! ```
 //! use dgate_core::{Body, Error, ErrorKind, Exchange, Pipeline, Request, Response, hook::ErrorHandlerLayer};
@@ -19,11 +19,12 @@ use crate::body::{BoxError, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::pipeline::Inner;
+use crate::reply::{is_early, take_error};
 use std::future::Future;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Asks one `error_handler` for what fails inside.
+    /// Calls one `error_handler` for errors from the inner service.
     ErrorHandlerLayer,
     /// The service of [`ErrorHandlerLayer`].
     ErrorHandler,
@@ -31,7 +32,7 @@ hook_layer! {
 }
 
 impl ErrorHandlerLayer {
-    /// The hook as a function.
+    /// Creates the layer from a function.
     pub fn from_fn<F, Fut>(hook: F) -> Self
     where
         F: Fn(Exchange, Error) -> Fut + Send + Sync + 'static,
@@ -48,12 +49,44 @@ async fn run<S: Inner>(
 ) -> Result<Response, BoxError> {
     let ctx = Exchange::ensure(&mut req);
     match call(&mut inner, req).await {
+        Ok(response) if is_early(&response) => revise(&*hooks, &ctx, response).await,
         Ok(response) => Ok(response),
         Err(error) => handle(&*hooks, &ctx, error).await,
     }
 }
 
-/// The hook itself: its answer is marked, so that response modifiers leave it alone.
+/// Calls the hook for an error that is already a response. If the hook passes the error on unchanged, that response
+/// stays, with the headers that layers have added.
+pub(super) async fn revise(
+    hooks: &dyn Hooks,
+    ctx: &Exchange,
+    response: Response,
+) -> Result<Response, BoxError> {
+    let Some(error) = take_error(ctx, &response) else {
+        return Ok(response);
+    };
+    let visible = |e: &Error| {
+        (
+            e.kind(),
+            e.status(),
+            e.public_detail().to_owned(),
+            e.headers().len(),
+        )
+    };
+    let before = visible(&error);
+    match handle(hooks, ctx, error.into())
+        .await
+        .map_err(Error::classify)
+    {
+        Err(error) if visible(&error) == before => {
+            ctx.set_failure(error);
+            Ok(response)
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Calls the hook and marks its response, so that response modifiers skip it.
 pub(super) async fn handle(
     hooks: &dyn Hooks,
     ctx: &Exchange,

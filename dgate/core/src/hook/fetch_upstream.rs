@@ -1,5 +1,5 @@
-//! `fetch_upstream`: where an attempt goes. Inside a [`RetryLayer`](crate::layer::RetryLayer) it is asked
-//! again for each attempt; `ctx.attempt()` counts from 0.
+//! `fetch_upstream`: chooses the target of an attempt. Inside a [`RetryLayer`](crate::layer::RetryLayer) it runs before
+//! each attempt; `ctx.attempt()` starts at 0.
 //!
 //! ```
 //! use dgate_core::{Exchange, Flow, Target, hook::FetchUpstreamLayer};
@@ -22,7 +22,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Chooses the target of the attempt that passes through.
+    /// Chooses the target of each attempt that passes through it.
     FetchUpstreamLayer,
     /// The service of [`FetchUpstreamLayer`].
     FetchUpstream,
@@ -30,7 +30,7 @@ hook_layer! {
 }
 
 impl FetchUpstreamLayer {
-    /// The hook as a function of the exchange and the request's head.
+    /// Creates the layer from a function of the exchange and the request head.
     pub fn from_fn<F, Fut>(hook: F) -> Self
     where
         F: Fn(Exchange, Parts) -> Fut + Send + Sync + 'static,
@@ -46,8 +46,12 @@ async fn run<S: Inner>(
     mut req: Request,
 ) -> Result<Response, BoxError> {
     let ctx = Exchange::ensure(&mut req);
-    let (head, body) = req.into_parts();
-    match hooks.fetch_upstream(&ctx, &head).await {
+    let (mut head, body) = req.into_parts();
+    let chosen = hooks.fetch_upstream(&ctx, &head).await;
+    if let Some(headers) = ctx.take_attempt_headers() {
+        head.headers = headers;
+    }
+    match chosen {
         Ok(target) => {
             ctx.set_target(target);
             call(&mut inner, Request::from_parts(head, body)).await

@@ -1,5 +1,5 @@
-//! Hooks as functions: what the `from_fn` of each hook layer builds. Arguments are owned, so that an
-//! `async fn` fits without lifetimes.
+//! Hooks from functions, for the `from_fn` of each hook layer. The arguments are owned, so that an `async fn` needs no
+//! lifetimes.
 
 use super::{Flow, HookSet, Hooks};
 use crate::body::{Request, Response};

@@ -1,7 +1,7 @@
-//! The five hooks: floor 3. A JavaScript module and a native plugin are both an `Arc<dyn Hooks>`.
+//! The five hooks. Floor 3. JavaScript modules and native plugins both implement [`Hooks`].
 //!
 //! ```text
-//!             ┌ request_modifier ┐   ┌ request_handler (answers, nothing below runs)
+//!             ┌ request_modifier ┐   ┌ request_handler (responds, nothing below runs)
 //! client ───▶ │  1 → n           │ ─▶┤
 //!        ◀─── │ response_modifier│   └ fetch_upstream ─▶ upstream     (for each attempt)
 //!             └  n → 1           ┘
@@ -23,55 +23,57 @@ pub use request_handler::{Handlers, RequestHandler, RequestHandlerLayer};
 pub use request_modifier::{RequestModifier, RequestModifierLayer};
 pub use response_modifier::{ResponseModifier, ResponseModifierLayer};
 
-use crate::body::{BoxError, Request, Response};
+use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::pipeline::end;
 use crate::target::Target;
 use async_trait::async_trait;
 use http::request::Parts;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// What a hook gives back: a value that goes on, or an [`Interrupt`].
+/// The result of a hook: a value to continue with, or an [`Interrupt`].
 pub type Flow<T> = Result<T, Interrupt>;
 
-/// Why a hook does not go on.
+/// Why a hook stops the request.
 #[derive(Debug)]
 pub enum Interrupt {
-    /// Answers at once; nothing further in runs, and the response modifiers further out see the answer.
+    /// Responds at once. Nothing further in runs, and the response modifiers further out see the response.
     Reply(Box<Response>),
-    /// Fails the request: error handlers are asked.
+    /// Fails the request. Error handlers run.
     Fail(BoxError),
 }
 
 impl Interrupt {
-    /// Answers with anything that axum can turn into a response.
+    /// Responds with anything that axum can turn into a response.
     pub fn reply(response: impl axum_core::response::IntoResponse) -> Self {
         Self::Reply(Box::new(response.into_response()))
     }
 }
 
-// Compiles as long as `Interrupt` itself is no `Error`: so `?` turns any error into `Fail`.
+// `Interrupt` must not implement `Error` itself, or this implementation would conflict with `From<T> for T`.
 impl<E: Into<BoxError>> From<E> for Interrupt {
     fn from(error: E) -> Self {
         Self::Fail(error.into())
     }
 }
 
-/// What a [`Hooks::guard`] says of a request that it does not refuse.
+/// The result of [`Hooks::guard`] for a request that it does not reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// It goes on.
+    /// The request continues.
     Passed,
-    /// It depends on something to wait for: `request_modifier` decides.
+    /// The decision has to wait for something, so `request_modifier` makes it.
     Undecided,
 }
 
-/// Which of the five hooks there are.
+/// A set of hooks.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct HookSet(u8);
 
 impl HookSet {
-    /// None.
+    /// No hook.
     pub const NONE: Self = Self(0);
     /// `request_modifier`
     pub const REQUEST_MODIFIER: Self = Self(1);
@@ -83,7 +85,7 @@ impl HookSet {
     pub const RESPONSE_MODIFIER: Self = Self(8);
     /// `error_handler`
     pub const ERROR_HANDLER: Self = Self(16);
-    /// `guard`: the part of `request_modifier` that does not wait, and under its name in [`Self::names`].
+    /// `guard`: the part of `request_modifier` that does not wait. [`Self::names`] lists it as `request_modifier`.
     pub const GUARD: Self = Self(32);
 
     const NAMES: [(Self, &'static str); 5] = [
@@ -94,19 +96,19 @@ impl HookSet {
         (Self::ERROR_HANDLER, "error_handler"),
     ];
 
-    /// Both sets together.
+    /// The union of two sets.
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
-    /// Whether all of `other` is in this set.
+    /// Whether this set contains all hooks of `other`.
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
-    /// The same without those of `other`.
+    /// This set without the hooks of `other`.
     pub(crate) const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
-    /// The names in it, in Rust's spelling.
+    /// The names of the hooks in Rust's spelling.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         let named = match self.contains(Self::GUARD) {
             true => self | Self::REQUEST_MODIFIER,
@@ -132,64 +134,68 @@ impl std::fmt::Debug for HookSet {
     }
 }
 
-/// The five hooks, object-safe. Only those in [`Hooks::points`] are called; the defaults do nothing.
+/// The five hooks as an object-safe trait. The gateway calls only the hooks in [`Hooks::points`]; the defaults do
+/// nothing.
 #[async_trait]
 pub trait Hooks: Send + Sync + 'static {
     /// Which hooks are implemented.
     fn points(&self) -> HookSet;
 
-    /// The name in errors and logs.
+    /// The name for errors and logs.
     fn name(&self) -> &str {
         std::any::type_name::<Self>()
     }
 
-    /// Before each attempt: where it goes. `None` leaves the choice to the next module or the balancer.
+    /// Runs before each attempt and chooses its target. `None` leaves the choice to the next module, or to the load
+    /// balancer.
     async fn fetch_upstream(&self, _ctx: &Exchange, _head: &Parts) -> Flow<Option<Target>> {
         Ok(None)
     }
 
-    /// Instead of an upstream.
+    /// Responds instead of an upstream.
     async fn request_handler(&self, _ctx: &Exchange, _req: Request) -> Flow<Response> {
         Err(Error::new(ErrorKind::Internal)
             .with_cause("no request handler")
             .into())
     }
 
-    /// The part of `request_modifier` that does not wait: it makes no future, and so costs a call. The hook itself is
-    /// asked only about requests that are [`Guard::Undecided`].
+    /// The part of `request_modifier` that does not wait. It needs no future, so it costs one call. `request_modifier`
+    /// runs only for requests that are [`Guard::Undecided`].
     fn guard(&self, _ctx: &Exchange, _req: &mut Request) -> Flow<Guard> {
         Ok(Guard::Undecided)
     }
 
-    /// Before the handler or the upstream, once a request.
+    /// Runs once per request, before the request handler or the upstream.
     async fn request_modifier(&self, _ctx: &Exchange, req: Request) -> Flow<Request> {
         Ok(req)
     }
 
-    /// After a response arrived, on the answer that will be sent.
+    /// Runs after a response arrived, on the response that the client will get.
     async fn response_modifier(&self, _ctx: &Exchange, res: Response) -> Flow<Response> {
         Ok(res)
     }
 
-    /// When there is no response; giving the error back passes it to the next handler further out.
+    /// Runs if there is no response. Return the error to pass it to the next handler further out.
     async fn error_handler(&self, _ctx: &Exchange, err: Error) -> Result<Response, Error> {
         Err(err)
     }
 }
 
-/// Marks the answer of an error handler: response modifiers leave it alone.
+/// Marks the response of an error handler, so that response modifiers skip it.
 #[derive(Clone, Copy)]
 struct ErrorAnswer;
 
 fn is_error_answer(res: &Response) -> bool {
-    res.extensions().get::<ErrorAnswer>().is_some()
+    res.extensions().get::<ErrorAnswer>().is_some() || crate::reply::is_early(res)
 }
 
-/// Hooks that modules left for the stages below, in the order listed.
+/// Hooks that modules have recorded for the end of the stack, in the order listed.
 #[derive(Clone, Default)]
 struct Recorded {
     handlers: Vec<Arc<dyn Hooks>>,
     fetchers: Vec<Arc<dyn Hooks>>,
+    /// The number of handlers that were recorded before the running one was called.
+    hidden: usize,
 }
 
 fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
@@ -198,6 +204,7 @@ fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     let recorded = vars.get_or_insert_default::<Recorded>();
     if points.contains(HookSet::REQUEST_HANDLER) {
         recorded.handlers.push(hooks.clone());
+        ctx.set_interceptor(intercept);
     }
     if points.contains(HookSet::FETCH_UPSTREAM) {
         recorded.fetchers.push(hooks.clone());
@@ -205,22 +212,58 @@ fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     ctx.set_hooked();
 }
 
-/// The first recorded request handler. Whoever ends a pipeline asks it instead of going on.
+/// The first recorded request handler. The end of a pipeline calls it instead of going on.
 pub(crate) fn handler(ctx: &Exchange) -> Option<Arc<dyn Hooks>> {
     if !ctx.hooked() {
         return None;
     }
     ctx.vars()
         .get::<Recorded>()
-        .and_then(|r| r.handlers.first().cloned())
+        .and_then(|r| r.handlers.get(r.hidden).cloned())
 }
 
-/// Asks a request handler.
+fn intercept(
+    ctx: Exchange,
+    req: Request,
+) -> ControlFlow<BoxFuture<Result<Response, BoxError>>, Request> {
+    let Some(handler) = handler(&ctx) else {
+        return ControlFlow::Continue(req);
+    };
+    ControlFlow::Break(Box::pin(async move {
+        handle(&*handler, &ctx, req).await.map_err(BoxError::from)
+    }))
+}
+
+/// Hides the recorded handlers while one runs. It may pass the request to another stack, which would call it again.
+struct Hiding<'a> {
+    ctx: &'a Exchange,
+    before: usize,
+}
+
+impl<'a> Hiding<'a> {
+    fn begin(ctx: &'a Exchange) -> Option<Self> {
+        let mut vars = ctx.vars();
+        let recorded = vars.get_mut::<Recorded>()?;
+        let before = std::mem::replace(&mut recorded.hidden, recorded.handlers.len());
+        Some(Self { ctx, before })
+    }
+}
+
+impl Drop for Hiding<'_> {
+    fn drop(&mut self) {
+        if let Some(recorded) = self.ctx.vars().get_mut::<Recorded>() {
+            recorded.hidden = self.before;
+        }
+    }
+}
+
+/// Calls a request handler.
 pub(crate) async fn handle(
     handler: &dyn Hooks,
     ctx: &Exchange,
     req: Request,
 ) -> Result<Response, Error> {
+    let _hiding = Hiding::begin(ctx);
     match handler.request_handler(ctx, req).await {
         Ok(response) => Ok(response),
         Err(Interrupt::Reply(response)) => Ok(*response),
@@ -228,10 +271,12 @@ pub(crate) async fn handle(
     }
 }
 
-/// Asks the recorded `fetch_upstream` hooks for one attempt: the first that names a target picks.
+/// Calls the recorded `fetch_upstream` hooks for one attempt. The first target that one returns is used. `changed`
+/// gets the head for this attempt if a hook sets its headers.
 pub(crate) async fn fetch(
     ctx: &Exchange,
     head: &Parts,
+    changed: &mut Option<Box<Parts>>,
 ) -> Result<Result<Option<Target>, Response>, Error> {
     if !ctx.hooked() {
         return Ok(Ok(None));
@@ -242,7 +287,15 @@ pub(crate) async fn fetch(
         .map(|r| r.fetchers.clone())
         .unwrap_or_default();
     for hooks in fetchers {
-        match hooks.fetch_upstream(ctx, head).await {
+        let chosen = hooks
+            .fetch_upstream(ctx, changed.as_deref().unwrap_or(head))
+            .await;
+        if let Some(headers) = ctx.take_attempt_headers() {
+            changed
+                .get_or_insert_with(|| Box::new(head.clone()))
+                .headers = headers;
+        }
+        match chosen {
             Ok(None) => {}
             Ok(Some(target)) => return Ok(Ok(Some(target))),
             Err(Interrupt::Reply(response)) => return Ok(Err(*response)),
@@ -254,7 +307,7 @@ pub(crate) async fn fetch(
     Ok(Ok(None))
 }
 
-/// Implements `Layer` and `Service` for one hook: the parts in which the five layers are alike.
+/// Implements `Layer` and `Service` for one hook, because the five layers differ only in the hook.
 macro_rules! hook_layer {
     ($(#[$layer_doc:meta])* $layer:ident, $(#[$doc:meta])* $name:ident, $run:path) => {
         $(#[$layer_doc])*
@@ -262,7 +315,7 @@ macro_rules! hook_layer {
         pub struct $layer(std::sync::Arc<dyn crate::hook::Hooks>);
 
         impl $layer {
-            /// The hook of anything that has it.
+            /// Creates the layer from an implementation of the hooks.
             pub fn new(hooks: impl crate::hook::Hooks) -> Self {
                 Self(std::sync::Arc::new(hooks))
             }
@@ -271,7 +324,7 @@ macro_rules! hook_layer {
         impl<S> tower_layer::Layer<S> for $layer {
             type Service = $name<S>;
             fn layer(&self, inner: S) -> $name<S> {
-                $name { inner, hooks: self.0.clone() }
+                $name { inner, hooks: self.0.clone(), _marker: crate::pipeline::end::Marker }
             }
         }
 
@@ -280,6 +333,7 @@ macro_rules! hook_layer {
         pub struct $name<S> {
             inner: S,
             hooks: std::sync::Arc<dyn crate::hook::Hooks>,
+            _marker: crate::pipeline::end::Marker,
         }
 
         impl<S: crate::pipeline::Inner> tower_service::Service<crate::body::Request> for $name<S> {
@@ -307,12 +361,18 @@ macro_rules! hook_layer {
 }
 use hook_layer;
 
-/// Calls the inner service and makes its answer ours.
+/// Calls the inner service and converts its response. At the end of the stack, a request handler answers instead.
 async fn call<S: crate::pipeline::Inner>(
     inner: &mut S,
-    req: Request,
+    mut req: Request,
 ) -> Result<Response, BoxError> {
     use axum_core::response::IntoResponse;
+    if Exchange::of(&req).is_some_and(|ctx| ctx.interceptor().is_some()) && end::is_end(&*inner) {
+        req = match end::intercept(req) {
+            ControlFlow::Break(answer) => return answer.await,
+            ControlFlow::Continue(req) => req,
+        };
+    }
     inner
         .call(req)
         .await

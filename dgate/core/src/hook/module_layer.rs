@@ -1,21 +1,21 @@
-//! A module or a plugin as one layer: all its hooks in their places.
+//! All hooks of a module or a plugin as one layer.
 //!
-//! The two modifiers and the error handler run here. `request_handler` and `fetch_upstream` are recorded on
-//! the exchange and asked where the stack ends, so that the modifiers of modules further in come first.
+//! The two modifiers and the error handler run here. `request_handler` and `fetch_upstream` are recorded in the
+//! exchange and run at the end of the stack, so that all request modifiers have run by then.
 
 use super::{Flow, Guard, HookSet, Hooks, Interrupt};
 use super::{error_handler, record, request_modifier, response_modifier};
 use crate::body::{BoxError, BoxFuture, Request, Response};
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::Exchange;
 use crate::pipeline::{Answer, Inner, Pipeline};
 use crate::plugin::{Plugin, PluginHooks};
+use crate::reply::is_early;
 use std::future::ready;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use tower_layer::Layer;
 
-/// The layer of an `Arc<dyn Hooks>`; a hook that is absent costs nothing.
+/// The layer for an `Arc<dyn Hooks>`. Hooks that are not implemented cost nothing.
 ///
 /// ```
 /// use dgate_core::{Body, Exchange, Flow, Hooks, HookSet, ModuleLayer, Pipeline, Response};
@@ -41,17 +41,17 @@ use tower_layer::Layer;
 pub struct ModuleLayer(Arc<dyn Hooks>);
 
 impl ModuleLayer {
-    /// A layer of hooks.
+    /// Creates the layer.
     pub fn new(hooks: impl Hooks) -> Self {
         Self(Arc::new(hooks))
     }
 
-    /// A layer of hooks that are shared already.
+    /// Creates the layer from shared hooks.
     pub fn shared(hooks: Arc<dyn Hooks>) -> Self {
         Self(hooks)
     }
 
-    /// A layer of a native plugin. A layer of the plugin's own ([`Plugin::layer`]) is not in it.
+    /// Creates the layer for a native plugin, without the plugin's own layer ([`Plugin::layer`]).
     pub fn plugin<P: Plugin>(plugin: P) -> Self {
         Self(Arc::new(PluginHooks(plugin)))
     }
@@ -68,10 +68,6 @@ impl<S: Inner> Layer<S> for ModuleLayer {
     }
 }
 
-fn panicked() -> Interrupt {
-    Interrupt::Fail("it panicked".into())
-}
-
 struct Module {
     inner: Pipeline,
     hooks: Arc<dyn Hooks>,
@@ -83,8 +79,8 @@ impl Answer for Module {
         self.answer_in(Exchange::ensure(&mut req), req)
     }
 
-    /// What does not wait happens here. Only hooks that may wait, or see what comes back, have a future around the
-    /// one from inside.
+    /// Hooks that do not wait run directly. Another future around the inner one is created only for hooks that may wait
+    /// or that see the response.
     fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
         const ON_THE_WAY_IN: HookSet = HookSet::GUARD
             .union(HookSet::REQUEST_HANDLER)
@@ -105,7 +101,7 @@ impl Answer for Module {
             let (answer, hooks) = (self.inner.answer_in(ctx.clone(), req), self.hooks.clone());
             return Box::pin(async move { way_out(&*hooks, points, &ctx, answer.await).await });
         }
-        // Hooks find the exchange in the request too.
+        // Hooks also read the exchange from the request.
         if Exchange::of(&req).is_none() {
             ctx.attach(&mut req);
         }
@@ -120,7 +116,7 @@ impl Answer for Module {
                     this.record(&ctx);
                     this.inner.answer_in(ctx.clone(), req).await
                 }
-                // A reply passes the response modifiers further out, not this module's own.
+                // The response passes the response modifiers further out, but not this module's own.
                 Ok(Err(response)) => return Ok(response),
                 Err(error) => Err(error),
             };
@@ -129,7 +125,7 @@ impl Answer for Module {
     }
 }
 
-/// The hooks that see what comes back. The error handler sees what fails in the others, too.
+/// Runs the hooks that see the response. The error handler also sees errors of the other hooks.
 async fn way_out(
     hooks: &dyn Hooks,
     points: HookSet,
@@ -143,6 +139,10 @@ async fn way_out(
         result => result,
     };
     match result {
+        Ok(response) if points.contains(HookSet::ERROR_HANDLER) && is_early(&response) => {
+            // Boxed because it is rare, and would enlarge the future of every request.
+            Box::pin(error_handler::revise(hooks, ctx, response)).await
+        }
         Err(error) if points.contains(HookSet::ERROR_HANDLER) => {
             error_handler::handle(hooks, ctx, error).await
         }
@@ -151,14 +151,12 @@ async fn way_out(
 }
 
 impl Module {
-    /// The guard. What it cannot decide needs a hook that does.
+    /// Runs the guard. A guard without a `request_modifier` must decide every request.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
-        // Over HTTP/2 this runs in the task of the connection: a panic would end all its requests.
-        let guarded = catch_unwind(AssertUnwindSafe(|| self.hooks.guard(ctx, req)));
-        let error = match guarded.unwrap_or_else(|_| Err(panicked())) {
+        let error = match catch_panic(|| self.hooks.guard(ctx, req))? {
             Ok(Guard::Undecided) if !self.points.contains(HookSet::REQUEST_MODIFIER) => {
                 Error::new(ErrorKind::Internal)
-                    .with_cause("a guard is undecided, and there is no request_modifier")
+                    .with_cause("a guard did not decide, and the plugin has no request_modifier")
             }
             Err(Interrupt::Fail(error)) => Error::module(error, self.hooks.name(), "guard"),
             flow => return flow,

@@ -1,4 +1,4 @@
-//! `request_handler`: answers instead of an upstream.
+//! `request_handler`: responds instead of an upstream.
 //!
 //! ```
 //! use dgate_core::{Body, Error, ErrorKind, Exchange, Flow, Pipeline, Request, Response, hook::RequestHandlerLayer};
@@ -24,7 +24,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Answers with one `request_handler`; nothing inside runs.
+    /// Responds with one `request_handler`. The inner service never runs.
     RequestHandlerLayer,
     /// The service of [`RequestHandlerLayer`].
     RequestHandler,
@@ -32,7 +32,7 @@ hook_layer! {
 }
 
 impl RequestHandlerLayer {
-    /// The hook as a function.
+    /// Creates the layer from a function.
     pub fn from_fn<F, Fut>(hook: F) -> Self
     where
         F: Fn(Exchange, Request) -> Fut + Send + Sync + 'static,
@@ -51,7 +51,7 @@ async fn run<S: Inner>(
     Ok(super::handle(&*hooks, &ctx, req).await?)
 }
 
-/// The end of a stack without an upstream: asks the request handlers that modules further out recorded.
+/// The end of a stack without an upstream. It calls the request handlers that modules have recorded.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Handlers;
 

@@ -1,4 +1,4 @@
-//! `request_modifier`: before the handler or the upstream, once a request.
+//! `request_modifier`: runs once per request, before the request handler or the upstream.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Flow, Interrupt, Pipeline, Request, hook::RequestModifierLayer};
@@ -27,7 +27,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Runs one `request_modifier`; a reply skips everything inside.
+    /// Runs one `request_modifier`. If it responds, the inner service does not run.
     RequestModifierLayer,
     /// The service of [`RequestModifierLayer`].
     RequestModifier,
@@ -35,7 +35,7 @@ hook_layer! {
 }
 
 impl RequestModifierLayer {
-    /// The hook as a function.
+    /// Creates the layer from a function.
     pub fn from_fn<F, Fut>(hook: F) -> Self
     where
         F: Fn(Exchange, Request) -> Fut + Send + Sync + 'static,
@@ -57,7 +57,7 @@ async fn run<S: Inner>(
     }
 }
 
-/// The hook itself: the request to go on with, or an answer. The exchange survives a replaced request.
+/// Calls the hook. Returns the request to continue with, or a response. A replaced request keeps the exchange.
 pub(super) async fn modify(
     hooks: &dyn Hooks,
     ctx: &Exchange,

@@ -1,5 +1,5 @@
-//! `response_modifier`: after a response arrived, on the answer that will be sent. An error handler's
-//! answer passes none.
+//! `response_modifier`: runs after a response arrived, on the response that the client will get. It skips responses of
+//! error handlers.
 //!
 //! ```
 //! use dgate_core::{Body, Exchange, Flow, Pipeline, Response, hook::ResponseModifierLayer};
@@ -25,7 +25,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 hook_layer! {
-    /// Runs one `response_modifier` on what comes from inside.
+    /// Runs one `response_modifier` on responses of the inner service.
     ResponseModifierLayer,
     /// The service of [`ResponseModifierLayer`].
     ResponseModifier,
@@ -33,7 +33,7 @@ hook_layer! {
 }
 
 impl ResponseModifierLayer {
-    /// The hook as a function.
+    /// Creates the layer from a function.
     pub fn from_fn<F, Fut>(hook: F) -> Self
     where
         F: Fn(Exchange, Response) -> Fut + Send + Sync + 'static,
@@ -53,7 +53,7 @@ async fn run<S: Inner>(
     modify(&*hooks, &ctx, res).await
 }
 
-/// The hook itself.
+/// Calls the hook.
 pub(super) async fn modify(
     hooks: &dyn Hooks,
     ctx: &Exchange,

@@ -1,4 +1,4 @@
-//! For layers whose inner service must not fail, such as `axum::middleware::from_fn`.
+//! An adapter for layers whose inner service must not fail, such as `axum::middleware::from_fn`.
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::pipeline::{Inner, Pipeline};
@@ -10,10 +10,10 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Fits a layer that wants `Error = Infallible` inside into a pipeline.
+/// Adapts a layer that requires `Error = Infallible` of its inner service.
 ///
-/// An error from inside passes the layer as an empty response and is an error again outside of it, so that
-/// error handlers and retries further out see it as if the layer were not there.
+/// An error from the inner service passes the layer as an empty response and becomes an error again outside of it.
+/// Error handlers and retries further out therefore see it as if the layer were not there.
 ///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, Request, Response};
@@ -31,25 +31,25 @@ pub fn axum<L>(layer: L) -> AxumLayer<L> {
     AxumLayer(layer)
 }
 
-/// The layer that [`axum()`] makes.
+/// The layer returned by [`axum()`].
 #[derive(Clone, Copy, Debug)]
 pub struct AxumLayer<L>(L);
 
-impl<L> Layer<Pipeline> for AxumLayer<L>
+impl<L, S: Inner> Layer<S> for AxumLayer<L>
 where
     L: Layer<Carrying>,
 {
     type Service = Delivering<L::Service>;
-    fn layer(&self, inner: Pipeline) -> Self::Service {
-        Delivering(self.0.layer(Carrying(inner)))
+    fn layer(&self, inner: S) -> Self::Service {
+        Delivering(self.0.layer(Carrying(Pipeline::new(inner))))
     }
 }
 
-/// An error on its way through a layer that knows none.
+/// An error on its way through an infallible layer.
 #[derive(Clone)]
 struct Carried(Arc<Mutex<Option<BoxError>>>);
 
-/// A pipeline whose errors are carried in responses.
+/// A pipeline that turns its errors into responses.
 #[derive(Clone, Debug)]
 pub struct Carrying(Pipeline);
 
@@ -77,7 +77,7 @@ impl Service<Request> for Carrying {
     }
 }
 
-/// A service whose carried errors are errors again.
+/// A service that turns these responses back into errors.
 #[derive(Clone, Debug)]
 pub struct Delivering<S>(S);
 

@@ -1,15 +1,16 @@
-//! A limit on request bodies: a declared length above it is refused before anything inside sees the
-//! request; an undeclared one fails the moment it grows past it, so no one inside ever sees it as whole.
+//! A limit on request bodies. A request with a larger `Content-Length` is rejected at once. A body without one fails as
+//! soon as it exceeds the limit, so the inner service never sees it end normally.
 
 use crate::body::{Body, BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::Exchange;
 use crate::pipeline::{Inner, Pipeline};
 use http_body::Body as _;
 use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Fails with [`ErrorKind::BodyTooLarge`] (413) above a number of bytes.
+/// Fails with [`ErrorKind::BodyTooLarge`] (413) if the request body is larger than the limit.
 ///
 /// ```
 /// use dgate_core::{Body, Error, Exchange, Pipeline, layer::BodyLimitLayer};
@@ -26,17 +27,17 @@ use tower_service::Service;
 pub struct BodyLimitLayer(u64);
 
 impl BodyLimitLayer {
-    /// At most this many bytes of body.
+    /// Sets the limit in bytes.
     pub fn new(bytes: u64) -> Self {
         Self(bytes)
     }
 }
 
-impl Layer<Pipeline> for BodyLimitLayer {
+impl<S: Inner> Layer<S> for BodyLimitLayer {
     type Service = BodyLimit<Pipeline>;
-    fn layer(&self, inner: Pipeline) -> Self::Service {
+    fn layer(&self, inner: S) -> Self::Service {
         BodyLimit {
-            inner,
+            inner: Pipeline::new(inner),
             limit: self.0,
         }
     }
@@ -68,34 +69,67 @@ impl<S: Inner<Res = Response, Err = BoxError, Fut = BoxFuture<Result<Response, B
     }
 }
 
-/// Puts the limit on a request: the declared length now, the rest as it arrives. What the router calls too,
-/// without a box of its own.
+/// Applies the limit to a request: to the declared length now, and to the data as it arrives.
 pub fn apply(req: &mut Request, limit: u64) -> Result<(), Error> {
-    let hint = req.body().size_hint();
-    if hint.lower() > limit {
-        return Err(too_large(limit));
+    restrict(req.body_mut(), limit, None)
+}
+
+/// Like [`apply`], with the name of the setting for the error message. The router calls it directly, which saves a box.
+pub fn apply_named(req: &mut Request, limit: u64, field: &'static str) -> Result<(), Error> {
+    restrict(req.body_mut(), limit, Some(field))
+}
+
+const BUFFERED: &str = "`proxy.limits.max_buffered_body`";
+
+/// Limits a request body to [`Exchange::max_buffered_body`]. Call it before you read the body into memory.
+///
+/// # Errors
+/// The declared length is above the limit.
+pub fn buffered(ctx: &Exchange, mut body: Body) -> Result<Body, Error> {
+    restrict(&mut body, ctx.max_buffered_body(), Some(BUFFERED))?;
+    Ok(body)
+}
+
+/// Like [`buffered`], for code that counts the bytes itself. `limit` is [`Exchange::max_buffered_body`].
+///
+/// # Errors
+/// `length` is above the limit.
+pub fn check_buffered(length: u64, limit: u64) -> Result<(), Error> {
+    match length > limit {
+        true => Err(too_large(limit, Some(BUFFERED))),
+        false => Ok(()),
     }
-    // A declared length is enforced by the HTTP codec.
-    if hint.upper().is_none_or(|upper| upper > limit) {
-        let body = std::mem::take(req.body_mut());
-        *req.body_mut() = Body::new(Limited {
-            body,
+}
+
+fn restrict(body: &mut Body, limit: u64, field: Option<&'static str>) -> Result<(), Error> {
+    let hint = body.size_hint();
+    if hint.lower() > limit {
+        return Err(too_large(limit, field));
+    }
+    // The HTTP codec enforces a declared length.
+    if hint.upper().unwrap_or(u64::MAX) > limit {
+        *body = Body::new(Limited {
+            body: std::mem::take(body),
             left: limit,
             limit,
+            field,
         });
     }
     Ok(())
 }
 
-fn too_large(limit: u64) -> Error {
-    Error::new(ErrorKind::BodyTooLarge)
-        .with_detail(format!("the request body is larger than {limit} bytes"))
+fn too_large(limit: u64, field: Option<&str>) -> Error {
+    let field = field.map(|field| format!(" ({field})")).unwrap_or_default();
+    Error::new(ErrorKind::BodyTooLarge).with_detail(format!(
+        "the request body is larger than {limit} bytes{field}"
+    ))
 }
 
 struct Limited {
     body: Body,
     left: u64,
     limit: u64,
+    field: Option<&'static str>,
 }
 
 impl http_body::Body for Limited {
@@ -111,7 +145,7 @@ impl http_body::Body for Limited {
             Some(Ok(frame)) => {
                 let size = frame.data_ref().map_or(0, |d| d.len() as u64);
                 if size > self.left {
-                    return Poll::Ready(Some(Err(too_large(self.limit).into())));
+                    return Poll::Ready(Some(Err(too_large(self.limit, self.field).into())));
                 }
                 self.left -= size;
                 Some(Ok(frame))

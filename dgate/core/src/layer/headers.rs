@@ -1,9 +1,9 @@
-//! Fixed headers on every response.
+//! Sets fixed headers on every response.
 
 use crate::body::{BoxError, Request, Response};
 use crate::pipeline::Inner;
 use axum_core::response::IntoResponse;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use pin_project_lite::pin_project;
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use std::task::{Context, Poll, ready};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Sets response headers, replacing what is there.
+/// Sets response headers and replaces existing values. List headers (`Set-Cookie`, `Vary`, `Link`, `Server-Timing`)
+/// keep their existing values, which still apply.
 ///
 /// ```
 /// use dgate_core::{Body, Exchange, Pipeline, layer::SetHeadersLayer};
@@ -31,7 +32,7 @@ use tower_service::Service;
 pub struct SetHeadersLayer(Arc<HeaderMap>);
 
 impl SetHeadersLayer {
-    /// These headers on every response.
+    /// Sets these headers on every response.
     pub fn on_responses(headers: impl IntoIterator<Item = (HeaderName, HeaderValue)>) -> Self {
         Self(Arc::new(headers.into_iter().collect()))
     }
@@ -93,7 +94,7 @@ where
         Poll::Ready(match ready!(this.inner.poll(cx)) {
             Ok(response) => {
                 let mut response = response.into_response();
-                set(response.headers_mut(), this.headers);
+                set_on(&mut response, this.headers);
                 Ok(response)
             }
             Err(error) => Err(error.into()),
@@ -101,12 +102,84 @@ where
     }
 }
 
-/// Sets all of `from`; repeated names keep all their values.
+/// Existing values of these headers still apply, so new values are added.
+const LISTS: [HeaderName; 4] = [
+    header::SET_COOKIE,
+    header::VARY,
+    header::LINK,
+    HeaderName::from_static("server-timing"),
+];
+
+/// Sets all headers of `from` in the same way as [`SetHeadersLayer`]. Repeated names keep all their values.
 pub fn set(headers: &mut HeaderMap, from: &HeaderMap) {
-    for name in from.keys() {
+    for name in from.keys().filter(|name| !LISTS.contains(name)) {
         headers.remove(name);
     }
     for (name, value) in from {
         headers.append(name, value.clone());
+    }
+}
+
+/// Sets all headers of `from` on a response. A 304 response gets no list header that it does not have yet, because the
+/// client would replace the complete list of its stored response with it (RFC 9111 §3.2).
+pub fn set_on<B>(response: &mut http::Response<B>, from: &HeaderMap) {
+    if response.status() != StatusCode::NOT_MODIFIED {
+        return set(response.headers_mut(), from);
+    }
+    let headers = response.headers_mut();
+    let kept = |name: &HeaderName| *name != header::SET_COOKIE && LISTS.contains(name);
+    let shortens = |name: &&HeaderName| kept(name) && !headers.contains_key(*name);
+    let left_out: Vec<_> = from.keys().filter(shortens).cloned().collect();
+    set(headers, from);
+    for name in left_out {
+        headers.remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_existing_list_headers() {
+        let map = |pairs: &[(&'static str, &'static str)]| -> HeaderMap {
+            let pair = |(name, value): &(&'static str, &'static str)| {
+                let name = HeaderName::from_static(name);
+                (name, HeaderValue::from_static(value))
+            };
+            pairs.iter().map(pair).collect()
+        };
+        let from = map(&[
+            ("set-cookie", "region=eu"),
+            ("vary", "x"),
+            ("server", "edge"),
+        ]);
+        let own = [
+            ("set-cookie", "session=7"),
+            ("vary", "accept"),
+            ("server", "app"),
+        ];
+        for (status, own, expected) in [
+            (
+                200,
+                &own[..],
+                [&["session=7", "region=eu"][..], &["accept", "x"], &["edge"]],
+            ),
+            (
+                304,
+                &own,
+                [&["session=7", "region=eu"], &["accept", "x"], &["edge"]],
+            ),
+            (304, &[], [&["region=eu"], &[], &["edge"]]),
+        ] {
+            let mut response = http::Response::new(());
+            *response.status_mut() = StatusCode::from_u16(status).unwrap();
+            *response.headers_mut() = map(own);
+            set_on(&mut response, &from);
+            for (name, expected) in ["set-cookie", "vary", "server"].iter().zip(expected) {
+                let all: Vec<_> = response.headers().get_all(*name).iter().collect();
+                assert_eq!(all, expected, "{name} of {status}");
+            }
+        }
     }
 }

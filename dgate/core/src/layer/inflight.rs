@@ -1,7 +1,7 @@
-//! Bounds how many requests are under way at once, with a bounded queue before it: a limit, a queue, a deadline
-//! and a load shed in one layer.
+//! Limits the number of concurrent requests. The limit, its queue, the queue timeout and load shedding are one layer.
 //!
-//! A request is under way until the body of its answer has ended, or was dropped. After an upgrade (101) it is over.
+//! A request counts until the body of its response has ended or was dropped. After an upgrade (101), it no longer
+//! counts.
 
 use crate::body::{BoxError, BoxFuture, Request, Response, hold};
 use crate::error::{Error, ErrorKind};
@@ -18,19 +18,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// A bound on requests under way. Over it: 503 `overloaded` with `Retry-After`.
+/// Limit on requests in flight. Above it: 503 `overloaded` with `Retry-After`.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MaxInflightConfig {
-    /// Requests under way at once, until the body of their answer has ended.
+    /// Maximum number of requests in flight, until their response bodies have ended.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub limit: u32,
-    /// Requests that may wait for a place. Default 0: none waits.
+    /// Maximum number of waiting requests. Default 0.
     #[serde(default)]
     #[schemars(range(max = 1_000_000))]
     pub queue: u32,
-    /// The longest that one waits. Default 1s: a client that waits longer has often gone already.
+    /// Maximum waiting time. Default 1s: a client that waits longer has often gone already.
     #[serde(default = "default_queue_timeout")]
     pub queue_timeout: Duration,
 }
@@ -40,7 +40,7 @@ fn default_queue_timeout() -> Duration {
 }
 
 impl MaxInflightConfig {
-    /// At most this many at once; none waits.
+    /// Sets the maximum number of concurrent requests, without a queue.
     pub fn new(limit: u32) -> Self {
         Self {
             limit,
@@ -48,7 +48,7 @@ impl MaxInflightConfig {
             queue_timeout: default_queue_timeout(),
         }
     }
-    /// Lets this many wait for a place, each at most so long.
+    /// Lets `places` requests wait, each for at most `longest`.
     pub fn queue(mut self, places: u32, longest: std::time::Duration) -> Self {
         self.queue = places;
         self.queue_timeout = longest.into();
@@ -56,7 +56,7 @@ impl MaxInflightConfig {
     }
 }
 
-/// The places of one limit, shared by all that are counted together.
+/// The places of one limit, shared by all requests that count towards it.
 #[derive(Debug)]
 pub struct Inflight {
     config: MaxInflightConfig,
@@ -64,14 +64,14 @@ pub struct Inflight {
     waiting: AtomicUsize,
 }
 
-/// A place; free again when it is dropped.
+/// A place. It is free again when the value is dropped.
 #[derive(Debug)]
 pub struct Place {
     _place: OwnedSemaphorePermit,
 }
 
 impl Inflight {
-    /// All places are free.
+    /// Creates the limit with all places free.
     pub fn new(config: MaxInflightConfig) -> Self {
         Self {
             places: Arc::new(Semaphore::new(config.limit as usize)),
@@ -80,25 +80,25 @@ impl Inflight {
         }
     }
 
-    /// What it was told.
+    /// The configuration.
     pub fn config(&self) -> &MaxInflightConfig {
         &self.config
     }
 
-    /// How many are under way.
+    /// Number of requests in flight.
     pub fn under_way(&self) -> usize {
         (self.config.limit as usize).saturating_sub(self.places.available_permits())
     }
 
-    /// How many wait.
+    /// Number of waiting requests.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Relaxed)
     }
 
-    /// A place, after those who came before.
+    /// Waits for a place, in order of arrival.
     ///
     /// # Errors
-    /// [`ErrorKind::Overloaded`]: neither a place nor one in the queue is free, or none was in time.
+    /// [`ErrorKind::Overloaded`] if the queue is full or the waiting time is over.
     pub async fn enter(&self) -> Result<Place, Error> {
         if let Ok(place) = self.places.clone().try_acquire_owned() {
             return Ok(Place { _place: place });
@@ -129,13 +129,13 @@ impl Drop for Waits<'_> {
     }
 }
 
-/// Places come free at any moment: a second is the shortest that the header can say.
+/// Places become free at any moment, and one second is the shortest value of `Retry-After`.
 fn overloaded() -> Error {
     Error::new(ErrorKind::Overloaded)
         .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
 }
 
-/// Builds [`MaxInflight`]. One layer has one limit, shared by all its clones.
+/// Builds [`MaxInflight`]. A layer has one limit, which all its clones share.
 ///
 /// ```
 /// use dgate_core::{Body, Error, Pipeline, layer::{MaxInflightConfig, MaxInflightLayer}};
@@ -156,12 +156,12 @@ fn overloaded() -> Error {
 pub struct MaxInflightLayer(Arc<Inflight>);
 
 impl MaxInflightLayer {
-    /// A layer with a limit of its own.
+    /// Creates the layer with a new limit.
     pub fn new(config: MaxInflightConfig) -> Self {
         Self::shared(Arc::new(Inflight::new(config)))
     }
 
-    /// A layer over a limit that others use too.
+    /// Creates the layer with a shared limit.
     pub fn shared(limit: Arc<Inflight>) -> Self {
         Self(limit)
     }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_gets_the_next_place_and_who_comes_after_is_refused() {
+    async fn queues_requests_and_rejects_the_rest() {
         let limit = limit(1, 1);
         let first = limit.enter().await.expect("a place");
         let waiting = tokio::spawn({
@@ -238,13 +238,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_has_an_end_and_leaves_no_trace() {
+    async fn waiting_times_out_and_frees_the_queue() {
         let limit = limit(1, 5);
         let held = limit.enter().await.expect("a place");
         let begun = tokio::time::Instant::now();
         assert!(limit.enter().await.is_err());
         assert_eq!(begun.elapsed(), Duration::from_millis(200));
-        // A client that goes while it waits.
+        // The client disconnects while its request waits.
         let gone = tokio::time::timeout(Duration::from_millis(10), limit.enter()).await;
         assert!(gone.is_err());
         drop(held);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_is_taken_until_the_body_has_ended() {
+    async fn holds_a_place_until_the_body_has_ended() {
         use http_body_util::BodyExt;
         let limit = limit(1, 0);
         let place = limit.enter().await.expect("a place");

@@ -1,4 +1,4 @@
-//! Traffic layers, one a file: floor 2. A layer knows no hook and no other layer.
+//! Traffic layers, one per file. Floor 2. Layers know neither hooks nor other layers.
 
 pub mod adapter;
 pub mod body_limit;
@@ -20,7 +20,7 @@ pub use rewrite::{StripPrefix, StripPrefixLayer};
 pub use timeout::{Timeout, TimeoutLayer};
 pub use trace::{Trace, TraceLayer};
 
-/// The outermost layer of a gateway: request id, trace context, access record, metrics, and errors as answers.
+/// The outermost layer of a gateway: request id, trace context, access record, metrics and error responses.
 pub fn trace() -> TraceLayer {
     TraceLayer::new()
 }

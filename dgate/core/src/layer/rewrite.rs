@@ -1,14 +1,15 @@
-//! Path rewriting: leading segments taken off, a base path put before, the query dropped.
+//! Path rewriting: removes leading segments, adds a base path and drops the query.
 
 use crate::body::{BoxError, Request};
 use crate::pipeline::Inner;
 use http::Uri;
 use http::uri::PathAndQuery;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Takes a number of leading path segments off before the inner service sees the request.
+/// Removes leading path segments before the inner service sees the request.
 ///
 /// ```
 /// assert_eq!(dgate_core::layer::rewrite::strip("/api/v1/users", 2), "/users");
@@ -18,7 +19,7 @@ use tower_service::Service;
 pub struct StripPrefixLayer(usize);
 
 impl StripPrefixLayer {
-    /// Strips as many segments as `prefix` has: `/api/v1` is two.
+    /// Removes as many segments as `prefix` has: two for `/api/v1`.
     pub fn new(prefix: &str) -> Self {
         Self(prefix.split('/').filter(|s| !s.is_empty()).count())
     }
@@ -60,47 +61,98 @@ impl<S: Inner> Service<Request> for StripPrefix<S> {
     }
 }
 
-/// A path without its first `segments` segments; always starts with `/`.
+/// A path without its first `segments` segments. It always starts with `/`. Repeated slashes count as one.
 pub fn strip(path: &str, segments: usize) -> &str {
-    if segments == 0 && path.starts_with('/') {
-        return path;
-    }
-    match path.match_indices('/').nth(segments) {
-        Some((at, _)) => &path[at..],
-        None => "/",
+    match after(path, segments) {
+        "" => "/",
+        rest => rest,
     }
 }
 
-/// The request target for an upstream: `base` (empty, or `/…` without a slash at its end), then the path
-/// less `strip_segments`, then the query unless it is to be dropped. Nothing is copied when nothing changes.
+/// The rest after the first `segments` segments: empty, or starts with a slash.
+fn after(path: &str, segments: usize) -> &str {
+    let mut rest = path;
+    for _ in 0..segments {
+        let name = rest.trim_start_matches('/');
+        rest = &name[name.find('/').unwrap_or(name.len())..];
+    }
+    if rest.starts_with('/') { rest } else { "" }
+}
+
+/// The part of a path that is removed before the upstream gets it.
+#[derive(Clone, Debug)]
+pub(crate) enum Cut {
+    /// This number of leading segments.
+    Segments(usize),
+    /// The first of these prefixes that matches whole leading segments, if any.
+    Prefix(Arc<[Box<str>]>),
+}
+
+impl Cut {
+    fn is_nothing(&self) -> bool {
+        matches!(self, Self::Segments(0))
+    }
+
+    /// The part of `path` that is removed.
+    pub(crate) fn prefix<'p>(&self, path: &'p str) -> &'p str {
+        match self.is_nothing() {
+            true => "",
+            false => &path[..path.len() - self.rest(path).len()],
+        }
+    }
+
+    fn rest<'p>(&self, path: &'p str) -> &'p str {
+        match self {
+            Self::Segments(count) => after(path, *count),
+            Self::Prefix(prefixes) => {
+                let whole = |rest: &&str| rest.is_empty() || rest.starts_with('/');
+                let mut rests = prefixes.iter().filter_map(|p| path.strip_prefix(&**p));
+                rests.find(whole).unwrap_or(path)
+            }
+        }
+    }
+}
+
+/// The request target for an upstream: `base` (empty, or `/…` without a trailing slash), the path without
+/// `strip_segments`, and the query unless it is dropped. If nothing changes, nothing is copied.
 ///
 /// # Errors
-/// [`BoxError`] when the result is no valid request target, which a base path of a parsed URL cannot cause.
+/// [`BoxError`] if the result is not a valid request target. The base path of a parsed URL cannot cause this.
 pub fn rewritten(
     uri: &Uri,
     strip_segments: usize,
     base: &str,
     keep_query: bool,
 ) -> Result<PathAndQuery, BoxError> {
-    let Some(whole) = uri.path_and_query() else {
-        return Ok(PathAndQuery::try_from(if base.is_empty() {
-            "/"
-        } else {
-            base
-        })?);
-    };
-    if strip_segments == 0 && base.is_empty() && (keep_query || whole.query().is_none()) {
+    let end = if base.is_empty() { "/" } else { "" };
+    let cut = Cut::Segments(strip_segments);
+    joined(uri, None, &cut, (base, end), keep_query)
+}
+
+/// Like [`rewritten`], with a replacement for the path of `uri`, if there is one, and with the ending for a target
+/// whose path becomes empty.
+pub(crate) fn joined(
+    uri: &Uri,
+    path: Option<&str>,
+    cut: &Cut,
+    (base, end): (&str, &str),
+    keep_query: bool,
+) -> Result<PathAndQuery, BoxError> {
+    let query = uri.query().filter(|_| keep_query);
+    if let Some(whole) = uri.path_and_query()
+        && path.is_none()
+        && cut.is_nothing()
+        && base.is_empty()
+        && query.is_some() == whole.query().is_some()
+    {
         return Ok(whole.clone());
     }
-    let path = strip(whole.path(), strip_segments);
-    let mut text = String::with_capacity(base.len() + whole.as_str().len());
-    text.push_str(base);
-    text.push_str(path);
-    if let (true, Some(query)) = (keep_query, whole.query()) {
-        text.push('?');
-        text.push_str(query);
-    }
-    Ok(PathAndQuery::try_from(text)?)
+    let rest = cut.rest(path.unwrap_or(uri.path()));
+    let rest = if rest.is_empty() { end } else { rest };
+    let query = query.map_or(["", ""], |query| ["?", query]);
+    Ok(PathAndQuery::try_from(
+        [base, rest, query[0], query[1]].concat(),
+    )?)
 }
 
 #[cfg(test)]
@@ -120,8 +172,35 @@ mod tests {
             ("/", 1, "/"),
             ("/a", 0, "/a"),
             ("*", 0, "/"),
+            ("//strip//v1//x", 2, "//x"),
         ] {
             assert_eq!(strip(path, segments), left, "{path}");
         }
+    }
+
+    #[test]
+    fn removes_a_prefix_only_if_it_matches() {
+        let cut = Cut::Prefix(["/shop".into(), "/a/b".into()].into());
+        for (path, left) in [
+            ("/shop", "/"),
+            ("/shop/", "/"),
+            ("/shop//x", "//x"),
+            ("/shopping", "/shopping"),
+            ("/v2/orders", "/v2/orders"),
+            ("/a/b/c", "/c"),
+            ("/a", "/a"),
+        ] {
+            let uri = format!("http://h{path}?q").parse().unwrap();
+            let target = joined(&uri, None, &cut, ("", "/"), true).unwrap();
+            assert_eq!(target, format!("{left}?q").as_str(), "{path}");
+        }
+    }
+
+    #[test]
+    fn adds_no_slash_to_an_empty_rest() {
+        let uri = "/people?page=2".parse().unwrap();
+        let target = rewritten(&uri, 1, "/v1/users", true).unwrap();
+        assert_eq!(target, "/v1/users?page=2");
+        assert_eq!(rewritten(&uri, 1, "", false).unwrap(), "/");
     }
 }

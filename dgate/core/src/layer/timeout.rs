@@ -1,4 +1,4 @@
-//! A deadline for everything inside, up to the response head. A body that streams is never cut.
+//! A timeout for the response head of the inner service. It does not apply to the body.
 
 use crate::body::{BoxError, Request};
 use crate::error::{Error, ErrorKind};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Fails with [`ErrorKind::UpstreamTimeout`] (504) when the head of the response is not there in time.
+/// Fails with [`ErrorKind::UpstreamTimeout`] (504) if the response head does not arrive in time.
 ///
 /// ```
 /// use dgate_core::{Body, Pipeline, layer::TimeoutLayer};
@@ -31,7 +31,7 @@ use tower_service::Service;
 pub struct TimeoutLayer(Duration);
 
 impl TimeoutLayer {
-    /// At most this long from the call to the response head.
+    /// Sets the maximum time from the call to the response head.
     pub fn deadline(limit: Duration) -> Self {
         Self(limit)
     }
@@ -101,7 +101,7 @@ where
     }
 }
 
-/// The error of a deadline that passed.
+/// The error of a timeout.
 pub(crate) fn passed(limit: Duration) -> Error {
     Error::new(ErrorKind::UpstreamTimeout).with_cause(format!("no response head within {limit:?}"))
 }

@@ -1,18 +1,22 @@
-//! The record of an exchange: request id, W3C trace context, access record and metrics.
+//! Request id, W3C trace context, access record and metrics of an exchange.
 //!
-//! The outermost layer. It begins the [`Exchange`], gives the request an `X-Request-Id` and a `traceparent`
-//! (<https://www.w3.org/TR/trace-context/>) unless it brought valid ones, turns errors into answers, and
-//! writes one access record (target `dgate::access`) when the *body* of the answer has ended.
+//! This is the outermost layer. It creates the [`Exchange`] and sets `X-Request-Id` and `traceparent`
+//! (<https://www.w3.org/TR/trace-context/>), unless the request has valid ones. It turns errors into responses, and
+//! writes one access record (target `dgate::access`) after the *body* of the response has ended.
+
+#[doc(hidden)]
+pub mod access;
 
 use crate::body::{Body, BoxError, Request, Response};
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, random_u128, write_hex};
 use crate::pipeline::Inner;
 use crate::reply::{problem, problem_exposed};
+use access::{AccessRecord, Outcome};
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
 use http::header::Entry;
-use http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
 use http_body::Body as _;
 use pin_project_lite::pin_project;
 use std::convert::Infallible;
@@ -44,7 +48,7 @@ pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 pub struct TraceLayer;
 
 impl TraceLayer {
-    /// The layer; it has no settings.
+    /// Creates the layer, which has no settings.
     pub fn new() -> Self {
         Self
     }
@@ -69,13 +73,14 @@ impl<S: Inner> Service<Request> for Trace<S> {
     type Future = Tracing<S::Fut>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // A stack that cannot get ready answers its error in `call`; pipelines are always ready.
+        // If the inner service is not ready because of an error, `call` responds with that error. Pipelines are always
+        // ready.
         let _ = ready!(self.inner.poll_ready(cx));
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut req: Request) -> Self::Future {
-        // Inside a gateway or another trace layer the exchange is recorded already.
+        // A gateway or another trace layer further out already records the exchange.
         let known = Exchange::of(&req).cloned();
         let recorded = known.is_some();
         let ctx = known.unwrap_or_else(|| {
@@ -124,21 +129,22 @@ where
     }
 }
 
-/// Begins an exchange: takes over or makes the request id and the trace context, and writes both into
-/// the request.
+/// Creates the exchange of a request. Keeps valid values of the request id and the trace context, creates missing ones,
+/// and sets both headers.
 pub fn begin(req: &mut Request, client: Client) -> Exchange {
     let headers = req.headers_mut();
     let (id, trace) = match headers.get(&X_REQUEST_ID) {
-        Some(id) if valid_id(id.as_bytes()) => (id.clone(), None),
+        // A copy, because a clone would keep the read buffer of the connection until the exchange ends.
+        Some(id) if valid_id(id.as_bytes()) => (value(Bytes::copy_from_slice(id.as_bytes())), None),
         _ => {
             let trace = traceparent(random_u128());
-            // The part of the trace that is its id, in the same memory.
+            // The trace id is a part of the trace header, so it shares its memory.
             let id = value(trace.slice(3..35));
             headers.insert(X_REQUEST_ID, id.clone());
             (id, Some(trace))
         }
     };
-    // The trace of an id that the client brought has the same id when it can.
+    // If the client sent a request id that is a valid trace id, the trace uses it.
     let trace = || {
         value(trace.unwrap_or_else(|| {
             let known = id
@@ -157,18 +163,18 @@ pub fn begin(req: &mut Request, client: Client) -> Exchange {
     Exchange::with_id(id, client)
 }
 
-/// A new trace that nobody samples.
+/// A new trace that is not sampled.
 fn traceparent(id: u128) -> Bytes {
     let mut text = *b"00-................................-................-00";
     write_hex(&mut text[3..19], (id >> 64) as u64);
     write_hex(&mut text[19..35], id as u64);
     write_hex(&mut text[36..52], fastrand::u64(1..));
-    // One allocation for the two values that share it; a copied slice takes a second one once it is cloned.
+    // One allocation for the two values that share it. A copied slice would need another one when it is cloned.
     Bytes::from_owner(text)
 }
 
 fn value(text: Bytes) -> HeaderValue {
-    HeaderValue::from_maybe_shared(text).expect("hex digits and dashes are a valid header value")
+    HeaderValue::from_maybe_shared(text).expect("visible ASCII characters are a valid header value")
 }
 
 fn valid_id(id: &[u8]) -> bool {
@@ -179,7 +185,7 @@ fn known_hex(text: &str) -> bool {
     text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) && text.bytes().any(|b| b != b'0')
 }
 
-/// Version, trace id, parent id and flags as the recommendation has them; a later version may be longer.
+/// Checks the version, trace id, parent id and flags. Later versions may be longer.
 fn valid_traceparent(value: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(value) else {
         return false;
@@ -200,54 +206,44 @@ fn valid_traceparent(value: &[u8]) -> bool {
         && (text.len() == 55 || (!text.starts_with("00") && text.as_bytes()[55] == b'-'))
 }
 
-/// What is known of a request until its access record is written.
+/// The data for the access record of a request.
 ///
-/// Dropped before it is finished, it says that the client left before there was an answer: 499.
+/// If it is dropped before the response is finished, the client has disconnected, and the record has status 499.
 pub struct Record {
     ctx: Exchange,
-    /// Nothing is left to write.
+    /// The record is already written.
     written: bool,
-    /// The answer to a module's error tells its cause.
+    /// Responses to errors of modules include the cause.
     exposed: bool,
-    head: Option<Box<Head>>,
-}
-
-struct Head {
-    method: Method,
-    uri: Uri,
-    host: Option<HeaderValue>,
+    /// The server drops the body of the response, because the method is HEAD.
+    bodiless: bool,
+    access: Option<Box<AccessRecord>>,
 }
 
 impl Record {
-    /// Opens the record; the request's head is kept only when someone reads access records.
+    /// Starts the record. It keeps the request head only if access records are logged.
     pub fn new(ctx: Exchange, req: &Request) -> Self {
-        let wanted = tracing::enabled!(target: "dgate::access", tracing::Level::INFO);
-        let head = wanted.then(|| {
-            Box::new(Head {
-                method: req.method().clone(),
-                uri: req.uri().clone(),
-                host: req.headers().get(header::HOST).cloned(),
-            })
-        });
         Self {
             ctx,
             written: false,
             exposed: false,
-            head,
+            bodiless: req.method() == Method::HEAD,
+            access: AccessRecord::begin(req),
         }
     }
 
-    /// A record that only makes answers of errors.
+    /// A record that only turns errors into responses.
     fn silent(ctx: Exchange) -> Self {
         Self {
             ctx,
             written: true,
             exposed: false,
-            head: None,
+            bodiless: false,
+            access: None,
         }
     }
 
-    /// Whether the answer to a module's error tells its cause.
+    /// Sets whether responses to errors of modules include the cause.
     pub fn expose_module_errors(mut self, exposed: bool) -> Self {
         self.exposed = exposed;
         self
@@ -258,10 +254,20 @@ impl Record {
         &self.ctx
     }
 
-    /// Makes the answer (an error becomes its problem document) and writes the record when its body ends.
+    /// Creates the response, with a problem document for errors. The record is written when its body ends.
     pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<Recorded> {
         let mut error = None;
-        let response = result.unwrap_or_else(|cause| {
+        if !self.written
+            && let Some(cause) = self.ctx.take_failure()
+        {
+            log(&self.ctx, &cause);
+            // A layer may have replaced the response with a successful one.
+            let failed = result
+                .as_ref()
+                .is_ok_and(|res| res.status().as_u16() >= 400);
+            error = failed.then(|| cause.kind());
+        }
+        let mut response = result.unwrap_or_else(|cause| {
             let cause = Error::classify(cause);
             log(&self.ctx, &cause);
             let answer = if self.exposed {
@@ -273,8 +279,12 @@ impl Record {
             error = Some(cause.kind());
             response
         });
+        if let Some(observer) = self.ctx.observer() {
+            observer.responded(&mut response, error);
+        }
         let status = response.status();
         let exact = response.body().size_hint().exact();
+        let expected = exact.or_else(|| self.declared_length(&response));
         if !self.written && response.body().is_end_stream() {
             self.write(status, 0, error);
         }
@@ -287,7 +297,22 @@ impl Record {
             }),
             bytes: 0,
             exact,
+            expected,
         })
+    }
+
+    /// The number of bytes after which the server drops a body of unknown size.
+    fn declared_length(&self, response: &Response) -> Option<u64> {
+        if self.bodiless
+            || matches!(
+                response.status(),
+                StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED
+            )
+        {
+            return Some(0);
+        }
+        let length = response.headers().get(http::header::CONTENT_LENGTH)?;
+        length.to_str().ok()?.parse().ok()
     }
 
     fn write(&mut self, status: StatusCode, bytes: u64, error: Option<ErrorKind>) {
@@ -295,30 +320,28 @@ impl Record {
             LazyLock::new(|| crate::metrics::RouteMetrics::new("".into(), "".into()));
         self.written = true;
         let ctx = &self.ctx;
+        let closed = ErrorKind::ClientClosed;
+        if error == Some(closed) && (!self.bodiless || status == closed.status()) {
+            ctx.set_client_left();
+        }
         let latency = ctx.started().elapsed();
         let route = ctx.route();
-        route
-            .map_or(&*UNROUTED, |r| &r.metrics)
+        let observer = ctx.observer().inspect(|observer| observer.ended(error));
+        let (rollout, of_candidate) = observer.and_then(|o| o.candidate()).unzip();
+        of_candidate
+            .or(route.map(|r| &r.metrics))
+            .unwrap_or(&UNROUTED)
             .answered(status, bytes, latency);
-        let Some(head) = &self.head else { return };
-        tracing::info!(
-            target: "dgate::access",
-            client = ctx.client_ip().map(tracing::field::display),
-            exchange.id = ctx.id(),
-            method = head.method.as_str(),
-            host = head.host.as_ref().and_then(|h| h.to_str().ok()).or(head.uri.host()),
-            path = head.uri.path(),
-            status = status.as_u16(),
-            bytes,
-            latency_ms = latency.as_micros() as f64 / 1000.0,
-            namespace = route.map(|r| &*r.namespace),
-            route = route.map(|r| &*r.name),
-            consumer = ctx.identity().map(|who| who.name.as_str()),
-            attempt = ctx.attempt(),
-            revision = ctx.revision(),
-            error.kind = error.map(ErrorKind::code),
-            "answered"
-        );
+        if let Some(access) = self.access.take() {
+            let outcome = Outcome {
+                status,
+                bytes,
+                latency,
+                rollout,
+                error,
+            };
+            access.write(ctx, outcome);
+        }
     }
 }
 
@@ -334,7 +357,7 @@ impl Drop for Record {
     }
 }
 
-/// Says why an answer is an error: what the client caused at debug, the rest at warn, our own defects at error.
+/// Logs the reason for an error response: errors of clients at debug, bugs of the gateway at error, all others at warn.
 fn log(ctx: &Exchange, error: &Error) {
     use crate::error::Origin;
     macro_rules! event {
@@ -353,6 +376,8 @@ fn log(ctx: &Exchange, error: &Error) {
         };
     }
     match (error.origin(), error.kind()) {
+        // Many clients do not show the response, which names the limit to raise.
+        (_, ErrorKind::BodyTooLarge) => event!(info),
         (Origin::Client, _) => event!(debug),
         (_, ErrorKind::Internal) => event!(error),
         _ => event!(warn),
@@ -365,16 +390,18 @@ struct Done {
     error: Option<ErrorKind>,
 }
 
-/// A response body that writes its record when it ends, fails or is dropped.
+/// A response body that writes the access record when it ends, fails or is dropped.
 pub struct Recorded {
     body: Body,
     done: Option<Done>,
     bytes: u64,
     exact: Option<u64>,
+    /// The length according to the body or to the head.
+    expected: Option<u64>,
 }
 
 impl Recorded {
-    /// As any other body; in a box only while there is something to write.
+    /// Converts this into a [`Body`], which needs a box only if there is a record to write.
     pub fn boxed(mut self) -> Body {
         if self.done.is_some() {
             Body::new(self)
@@ -399,7 +426,16 @@ impl http_body::Body for Recorded {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<bytes::Bytes>, Self::Error>>> {
-        let polled = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let polled = match catch_panic(|| Pin::new(&mut self.body).poll_frame(cx)) {
+            Ok(polled) => ready!(polled),
+            Err(panic) => {
+                if let Some(done) = &self.done {
+                    log(&done.record.ctx, &panic);
+                }
+                self.end(Some(panic.kind()));
+                return Poll::Ready(Some(Err(axum_core::Error::new(panic))));
+            }
+        };
         match &polled {
             _ if self.done.is_none() => {}
             Some(Ok(frame)) => {
@@ -417,7 +453,7 @@ impl http_body::Body for Recorded {
                     route = route.map(|r| &*r.name),
                     error.kind = kind.code(),
                     error = %cause,
-                    "answer cut off"
+                    "response body incomplete"
                 );
                 self.end(Some(kind));
             }
@@ -440,9 +476,10 @@ impl Drop for Recorded {
         if self.done.is_none() {
             return;
         }
-        // hyper drops a body after its last frame without asking for the end; an answer to HEAD is never read.
+        // hyper drops a body after its last frame without polling for the end, and never reads the body for a HEAD
+        // request.
         let unread = self.bytes == 0 && self.exact.is_some();
-        let whole = self.body.is_end_stream() || self.exact == Some(self.bytes) || unread;
+        let whole = self.body.is_end_stream() || self.expected == Some(self.bytes) || unread;
         self.end(if whole {
             None
         } else {

@@ -1,7 +1,7 @@
-//! Counts since start, with quantiles of latency, for those who ask the gateway itself and not Prometheus.
+//! Counts and latency quantiles since the start of the process, for the gateway's own statistics without Prometheus.
 //!
-//! A [`Tally`] is looked up by name once, when what it counts is compiled or first used. To count costs two
-//! additions to memory that other threads seldom write: each thread has a share of its own.
+//! A [`Tally`] is looked up by name once, when its subject is compiled or first used. Counting costs two additions to
+//! memory that other threads rarely write, because each thread has its own share.
 //!
 //! ```
 //! use dgate_core::metrics::Tally;
@@ -23,29 +23,32 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
-/// Threads that write into memory of their own; further ones share.
+/// Number of threads with their own share. Further threads use these shares too.
 const SHARES: usize = 16;
-/// 4 for each power of two microseconds: quantiles are within 12 %, and the last holds all above a minute.
+/// Four per doubling of the latency in microseconds, so quantiles are accurate to 12 %. The last one includes
+/// everything above a minute.
 const BUCKETS: usize = 27 * 4;
-/// Tallies kept in memory of what is gone, 1 KiB each for every thread that counted.
+/// Number of tallies kept for subjects that no longer exist. Each takes 1 KiB per counting thread.
 const MAX_GONE: usize = 10_000;
-/// No answer; 1xx to 5xx; done, of what has no status.
+/// No response; 1xx to 5xx; success, for subjects without a status.
 const CLASSES: usize = 7;
 const DONE: usize = 6;
 
-/// What is counted.
+/// The kinds of counted subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Subject {
-    /// Answers of a route; the third name is its service, or empty.
+    /// Responses of a route. The third name is its service, or empty.
     Route,
-    /// Attempts at an endpoint of a service; the third name is its URL.
+    /// Attempts at an endpoint of a service. The third name is the endpoint's URL.
     Endpoint,
-    /// Runs of hooks of a module.
+    /// Hook runs of a module.
     Module,
+    /// Responses of a route in the candidate of a rollout. The third name is `ROLLOUT/SERVICE`.
+    Candidate,
 }
 
-/// Names of what is counted: the namespace, the name in it, and what the subject says.
+/// The names of a subject: its namespace, its name, and a third name that depends on the kind.
 pub type Names = [Arc<str>; 3];
 
 type Known = BTreeMap<(Subject, Names), Arc<Tally>>;
@@ -54,18 +57,18 @@ static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(|| {
     Mutex::default()
 });
 
-/// The counts under these names, of this process: those that were there, or new ones.
+/// The counts for these names in this process. They are created at the first call.
 pub fn tally(subject: Subject, namespace: &str, name: &str, part: &str) -> Arc<Tally> {
     let key = (subject, [namespace.into(), name.into(), part.into()]);
     let mut known = KNOWN.lock();
     if known.len() >= MAX_GONE && !known.contains_key(&key) {
-        // Still more than that are in use: then all of them stay.
+        // If more subjects than that are in use, all of them stay.
         known.retain(|_, tally| Arc::strong_count(tally) > 1);
     }
     known.entry(key).or_default().clone()
 }
 
-/// All counts of a subject, in the order of their names.
+/// All counts of one kind, sorted by name.
 pub fn tallies(subject: Subject) -> Vec<(Names, Counts)> {
     let known = KNOWN.lock();
     let of_subject = known.iter().filter(|((is, _), _)| *is == subject);
@@ -74,19 +77,19 @@ pub fn tallies(subject: Subject) -> Vec<(Names, Counts)> {
         .collect()
 }
 
-/// When counting began: when the first gateway of this process was set up.
+/// The start of counting: the time at which the first gateway of this process was created.
 pub fn since() -> SystemTime {
     static SINCE: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
     *SINCE
 }
 
-/// Counts of one thing.
+/// The counts of one subject.
 #[derive(Default)]
 pub struct Tally {
     shares: [OnceLock<Box<Share>>; SHARES],
 }
 
-/// What one thread adds to; a line of memory is 64 or 128 bytes.
+/// The counts of one thread, on a cache line of their own (64 or 128 bytes).
 #[repr(align(128))]
 struct Share {
     classes: [AtomicU64; CLASSES],
@@ -94,12 +97,12 @@ struct Share {
 }
 
 impl Tally {
-    /// Notes an answer.
+    /// Records a response.
     pub fn answered(&self, status: http::StatusCode, latency: Duration) {
         self.note(usize::from(status.as_u16() / 100).min(5), latency);
     }
 
-    /// Notes something that has no status: whether it was done or failed.
+    /// Records the result of something that has no status.
     pub fn ended(&self, done: bool, latency: Duration) {
         self.note(if done { DONE } else { 0 }, latency);
     }
@@ -115,7 +118,7 @@ impl Tally {
         share.buckets[bucket(latency)].fetch_add(1, Relaxed);
     }
 
-    /// What was counted up to now.
+    /// The current totals.
     pub fn read(&self) -> Counts {
         let mut counts = Counts::default();
         for share in self.shares.iter().filter_map(OnceLock::get) {
@@ -156,7 +159,7 @@ fn bucket(latency: Duration) -> usize {
     (power * 4 + quarter).min(BUCKETS - 1)
 }
 
-/// The middle of a bucket, in seconds.
+/// The middle of a bucket in seconds.
 fn middle(bucket: usize) -> f64 {
     let (power, quarter) = (bucket / 4, (bucket % 4) as f64);
     let width = f64::powi(2.0, power as i32) / 4.0;
@@ -174,7 +177,7 @@ impl std::fmt::Debug for Tally {
     }
 }
 
-/// What a [`Tally`] held when it was read.
+/// The values of a [`Tally`] at one moment.
 #[derive(Clone, Debug)]
 pub struct Counts {
     classes: [u64; CLASSES],
@@ -191,31 +194,32 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Adds those of another.
+    /// Adds the counts of another value.
     pub fn add(&mut self, other: &Self) {
         let classes = self.classes.iter_mut().zip(&other.classes);
         let buckets = self.buckets.iter_mut().zip(&other.buckets);
         classes.chain(buckets).for_each(|(sum, part)| *sum += part);
     }
 
-    /// All that was counted.
+    /// The number of all results.
     pub fn total(&self) -> u64 {
         self.classes.iter().sum()
     }
 
-    /// What failed: no answer, or 5xx.
+    /// The number of errors: no response, or 5xx.
     pub fn errors(&self) -> u64 {
         self.classes[0] + self.classes[5]
     }
 
-    /// How many there are of each class of status: `2xx`; those that are none are left out.
+    /// The number of responses per status class, such as `2xx`. Classes without responses are omitted.
     pub fn statuses(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let names = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
         let all = names.into_iter().zip(self.classes);
         all.filter(|(_, count)| *count > 0)
     }
 
-    /// The latency in seconds that the share `q` of all did not exceed, within 12 %; `None` before the first.
+    /// The latency in seconds that the share `q` of all results did not exceed, accurate to 12 %. `None` without
+    /// results.
     pub fn quantile(&self, q: f64) -> Option<f64> {
         let all: u64 = self.buckets.iter().sum();
         let rank = (q * all as f64).ceil().max(1.0) as u64;
@@ -233,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_within_an_eighth_from_microseconds_to_a_minute() {
+    fn quantiles_are_accurate_from_microseconds_to_a_minute() {
         for micros in [4, 5, 17, 250, 999, 1_000, 31_415, 1_000_000, 59_000_000] {
             let tally = Tally::default();
             tally.ended(true, Duration::from_micros(micros));
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_add_up() {
+    fn counts_calls_of_several_threads() {
         let tally = Arc::new(Tally::default());
         let threads: Vec<_> = (0..20)
             .map(|_| {

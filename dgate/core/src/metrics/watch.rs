@@ -1,7 +1,6 @@
-//! What endpoints and services are like at the moment, for those who ask: breakers, health, requests under way.
+//! The current state of endpoints and services for statistics: circuit breakers, health, requests in flight.
 //!
-//! Nothing is written while requests pass: whoever has a state is asked for it when statistics are read, and says
-//! it itself.
+//! Requests write nothing here. Each object with a state is asked for it when the statistics are read.
 
 use super::Names;
 use metrics::gauge;
@@ -9,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Weak};
 
-/// The state of an endpoint or, with an empty third name, of a service. What it does not have is absent.
+/// The state of an endpoint, or of a service if the third name is empty. Missing parts are `None`.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
@@ -17,23 +16,24 @@ pub struct Seen {
     pub health: Option<&'static str>,
     /// `closed`, `half_open` or `open`.
     pub breaker: Option<&'static str>,
-    /// Requests under way.
+    /// Requests in flight.
     pub inflight: Option<u64>,
-    /// Requests that wait for a place.
+    /// Requests waiting in a queue.
     pub waiting: Option<u64>,
 }
 
-/// Something with a state.
+/// An object with a state.
 pub trait Watched: Send + Sync {
-    /// The state now.
+    /// The current state.
     fn seen(&self) -> Seen;
 }
 
 type Known = BTreeMap<Names, Vec<Weak<dyn Watched>>>;
 static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(Mutex::default);
 
-/// Shows a state under these names (namespace, service, endpoint) as long as it lives. The newest one that lives
-/// is shown: an older one may still have requests, a newer one may have been made on trial.
+/// Registers an object under these names (namespace, service, endpoint) for as long as it lives. If there are several,
+/// the newest living one is shown: the older may still serve requests, and a newer one may have been built only to
+/// check a configuration.
 pub fn watch(names: Names, what: Weak<dyn Watched>) {
     let mut known = KNOWN.lock();
     let of_name = known.entry(names).or_default();
@@ -41,7 +41,7 @@ pub fn watch(names: Names, what: Weak<dyn Watched>) {
     of_name.push(what);
 }
 
-/// All states, in the order of their names.
+/// All states, sorted by name.
 pub fn watched() -> Vec<(Names, Seen)> {
     let mut alive = Vec::new();
     KNOWN.lock().retain(|names, known| {
@@ -49,14 +49,14 @@ pub fn watched() -> Vec<(Names, Seen)> {
         alive.extend(known.last().map(|w| (names.clone(), w.clone())));
         !known.is_empty()
     });
-    // Asked without the lock: what lives until then may end with it.
+    // The lock is released first, because an object that ends here may need it.
     let seen = |(names, what): (Names, Weak<dyn Watched>)| Some((names, what.upgrade()?.seen()));
     alive.into_iter().filter_map(seen).collect()
 }
 
-/// Sets the gauges of all states, before a recorder is read: `dgate_endpoint_healthy` (1 or 0),
+/// Updates the gauges of all states before the metrics are read: `dgate_endpoint_healthy` (1 or 0),
 /// `dgate_circuit_breaker_state` (0 closed, 1 half-open, 2 open), `dgate_upstream_inflight_requests` and
-/// `dgate_upstream_waiting_requests`. What has gone is healthy, closed and at rest.
+/// `dgate_upstream_waiting_requests`. Objects that have gone are reported as healthy, closed and idle.
 pub fn publish() {
     static PUBLISHED: Mutex<BTreeSet<(&str, Names)>> = Mutex::new(BTreeSet::new());
     let mut now = BTreeSet::new();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_that_lives_is_shown() {
+    fn shows_the_newest_living_object() {
         let names: Names = ["watch-test".into(), "s".into(), "".into()];
         let shown = || {
             let mine = watched().into_iter().filter(|(n, _)| n[0] == names[0]);

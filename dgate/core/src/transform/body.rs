@@ -1,4 +1,4 @@
-//! A JSON body that is read whole, changed and put back.
+//! Reads a JSON body completely, changes it and writes it back.
 
 use super::JsonOperations;
 use crate::body::Body;
@@ -7,16 +7,16 @@ use http::{HeaderMap, HeaderValue, header};
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
-/// What became of a body.
+/// The result of a transformation.
 #[derive(Debug)]
 pub enum Rewritten {
-    /// Changed; `Content-Length` says how long it is now.
+    /// The body was changed. `Content-Length` has the new length.
     Done(Body),
-    /// Not touched: there is none, or it is no JSON by its `Content-Type`.
+    /// The body was not changed, because it is empty or its `Content-Type` is not JSON.
     Untouched(Body),
 }
 
-/// Whether the media type of a message is JSON: `application/json` or one that ends in `+json`.
+/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`.
 pub fn is_json(headers: &HeaderMap) -> bool {
     let text = headers
         .get(header::CONTENT_TYPE)
@@ -27,13 +27,15 @@ pub fn is_json(headers: &HeaderMap) -> bool {
         at.and_then(|at| media_type.get(at..))
             .is_some_and(|tail| tail.eq_ignore_ascii_case(end))
     };
-    media_type.eq_ignore_ascii_case("application/json") || ends("+json")
+    let is = |name: &str| media_type.eq_ignore_ascii_case(name);
+    is("application/json") || is("text/json") || ends("+json")
 }
 
-/// Reads a JSON body of at most `limit` bytes, does the operations, and corrects the headers that told of the old one.
+/// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that describe it. Like
+/// browsers, it ignores a byte order mark and replaces invalid UTF-8 with U+FFFD.
 ///
 /// # Errors
-/// `too_large` above the limit, and `invalid` for a body that is compressed or no JSON.
+/// `too_large` if the body exceeds the limit; `invalid` if it is compressed or not valid JSON.
 pub async fn rewrite(
     operations: &JsonOperations,
     headers: &mut HeaderMap,
@@ -47,11 +49,12 @@ pub async fn rewrite(
     }
     let coded = |value: &HeaderValue| !value.as_bytes().eq_ignore_ascii_case(b"identity");
     if headers.get_all(header::CONTENT_ENCODING).iter().any(coded) {
-        return Err(Error::new(invalid).with_detail("a compressed body cannot be transformed"));
+        return Err(Error::new(invalid).with_detail("compressed bodies cannot be transformed"));
     }
     let too_large = || {
-        Error::new(too_large)
-            .with_detail(format!("a body above {limit} bytes cannot be transformed"))
+        Error::new(too_large).with_detail(format!(
+            "bodies larger than {limit} bytes cannot be transformed (`max_body` of the plugin)"
+        ))
     };
     if body.size_hint().lower() > limit {
         return Err(too_large());
@@ -62,11 +65,16 @@ pub async fn rewrite(
         Err(error) if error.is::<LengthLimitError>() => return Err(too_large()),
         Err(error) => return Err(Error::classify(error)),
     };
-    let changed = operations.apply(&whole).map_err(|error| {
-        Error::new(invalid)
-            .with_detail("the body is no valid JSON, as its Content-Type says it is")
-            .with_cause(error)
-    })?;
+    let text = String::from_utf8_lossy(whole.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&whole));
+    let changed = match whole.is_empty() {
+        // With chunked encoding, an empty body is detected only at its end.
+        true => Vec::new(),
+        false => operations.apply(text.as_bytes()).map_err(|error| {
+            Error::new(invalid)
+                .with_detail("the body is not valid JSON, although its Content-Type says JSON")
+                .with_cause(error)
+        })?,
+    };
     headers.remove(header::TRANSFER_ENCODING);
     headers.insert(header::CONTENT_LENGTH, changed.len().into());
     for digest in ["content-md5", "digest", "content-digest", "repr-digest"] {

@@ -5,7 +5,7 @@ use crate::plugin::FieldError;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::str::FromStr;
 
-/// Operations on a header map, checked and ready.
+/// Validated operations on a header map.
 #[derive(Clone, Debug, Default)]
 pub struct HeaderOperations {
     remove: Vec<HeaderName>,
@@ -15,8 +15,8 @@ pub struct HeaderOperations {
     append: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// Whether a header says where a message ends or belongs to one connection (RFC 9110 §7.6.1, RFC 9112 §6): only who
-/// writes the message may set it. Everything else would let configuration forge message boundaries.
+/// Whether a header defines the length of a message or belongs to one connection (RFC 9110 §7.6.1, RFC 9112 §6). Only
+/// the sender of a message may set these headers; otherwise configuration could forge message boundaries.
 pub fn is_framing(name: &HeaderName) -> bool {
     matches!(
         *name,
@@ -30,7 +30,7 @@ pub fn is_framing(name: &HeaderName) -> bool {
 }
 
 fn name_of(text: &str) -> Result<HeaderName, String> {
-    let name = HeaderName::from_str(text).map_err(|_| format!("`{text}` is no header name"))?;
+    let name = HeaderName::from_str(text).map_err(|_| format!("invalid header name `{text}`"))?;
     if is_framing(&name) {
         return Err(format!(
             "`{name}` belongs to the connection and cannot be changed"
@@ -40,10 +40,10 @@ fn name_of(text: &str) -> Result<HeaderName, String> {
 }
 
 impl HeaderOperations {
-    /// Checks what configuration asks for.
+    /// Validates the configured operations.
     ///
     /// # Errors
-    /// At `/operation/headers/entry`: what is no header name or value, or a [framing](is_framing) header.
+    /// At `/operation/headers/entry`: an invalid header name or value, or a [framing](is_framing) header.
     pub fn new(operations: Operations<'_, String>) -> Result<Self, FieldError> {
         let mut ready = Self::default();
         for (at, text) in operations.remove.iter().enumerate() {
@@ -61,15 +61,43 @@ impl HeaderOperations {
                 let wrong = |e: String| entry_error(operation, "headers", text, e);
                 let name = name_of(text).map_err(wrong)?;
                 let value = HeaderValue::from_str(value)
-                    .map_err(|_| wrong("the text cannot stand in a header".to_owned()))?;
+                    .map_err(|_| wrong("invalid header value".to_owned()))?;
                 into.push((name, value));
             }
         }
         Ok(ready)
     }
 
-    /// Does them all: remove, rename, replace, add, append. In each, those of a map in the order of their names.
+    /// Applies all operations: remove, rename, replace, add, append. The entries of a map run in the order of their
+    /// names.
     pub fn apply(&self, headers: &mut HeaderMap) {
+        self.change(headers);
+        for (name, value) in &self.add {
+            headers.entry(name).or_insert_with(|| value.clone());
+        }
+        for (name, value) in &self.append {
+            headers.append(name, value.clone());
+        }
+    }
+
+    /// Applies the operations to a 304 response. Clients keep all other headers of their stored response, so an added
+    /// header would replace the stored value (RFC 9111 §3.2). `Set-Cookie` is not part of a stored response.
+    pub fn apply_to_not_modified(&self, headers: &mut HeaderMap) {
+        self.change(headers);
+        for (name, value) in &self.add {
+            if *name == header::SET_COOKIE {
+                headers.entry(name).or_insert_with(|| value.clone());
+            }
+        }
+        for (name, value) in &self.append {
+            if *name == header::SET_COOKIE || headers.contains_key(name) {
+                headers.append(name, value.clone());
+            }
+        }
+    }
+
+    /// Removes, renames and replaces existing headers.
+    fn change(&self, headers: &mut HeaderMap) {
         for name in &self.remove {
             headers.remove(name);
         }
@@ -87,12 +115,6 @@ impl HeaderOperations {
             if headers.contains_key(name) {
                 headers.insert(name, value.clone());
             }
-        }
-        for (name, value) in &self.add {
-            headers.entry(name).or_insert_with(|| value.clone());
-        }
-        for (name, value) in &self.append {
-            headers.append(name, value.clone());
         }
     }
 }

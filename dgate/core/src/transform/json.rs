@@ -1,7 +1,7 @@
-//! Operations on JSON documents, by pointer (RFC 6901).
+//! Operations on JSON documents by JSON pointer (RFC 6901).
 //!
-//! Only the objects and arrays on the way to a field are opened. Everything else is copied byte for byte, so that
-//! numbers keep their digits and fields their order, whatever the document holds.
+//! Only the objects and arrays on the path to a field are parsed. Everything else is copied byte by byte, so numbers
+//! keep their digits and fields keep their order.
 
 use super::{Operations, entry_error};
 use crate::plugin::FieldError;
@@ -10,10 +10,10 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// The steps of a pointer, unescaped.
+/// The unescaped steps of a pointer.
 type Steps = Vec<String>;
 
-/// Operations on a JSON document, checked and ready.
+/// Validated operations on a JSON document.
 #[derive(Clone, Debug, Default)]
 pub struct JsonOperations {
     remove: Vec<Steps>,
@@ -24,8 +24,9 @@ pub struct JsonOperations {
 }
 
 fn steps_of(pointer: &str) -> Result<Steps, String> {
-    let wrong =
-        || format!("`{pointer}` is no JSON pointer: write `/field` or `/field/0/inner` (RFC 6901)");
+    let wrong = || {
+        format!("invalid JSON pointer `{pointer}`: write `/field` or `/field/0/inner` (RFC 6901)")
+    };
     let path = pointer.strip_prefix('/').ok_or_else(wrong)?;
     let unescaped = path.split('/').map(|step| {
         let escapes_end = step
@@ -38,10 +39,10 @@ fn steps_of(pointer: &str) -> Result<Steps, String> {
 }
 
 impl JsonOperations {
-    /// Checks what configuration asks for.
+    /// Validates the configured operations.
     ///
     /// # Errors
-    /// At `/operation/json/entry`: what is no pointer to a field.
+    /// At `/operation/json/entry`: an invalid pointer, or one to the whole document.
     pub fn new(operations: Operations<'_, Value>) -> Result<Self, FieldError> {
         let mut ready = Self::default();
         for (at, pointer) in operations.remove.iter().enumerate() {
@@ -65,7 +66,7 @@ impl JsonOperations {
         Ok(ready)
     }
 
-    /// Whether there is nothing to do, so that no body needs to be read.
+    /// Whether there are no operations, so that no body has to be read.
     pub fn is_empty(&self) -> bool {
         self.remove.is_empty()
             && self.rename.is_empty()
@@ -74,10 +75,11 @@ impl JsonOperations {
             && self.append.is_empty()
     }
 
-    /// Does them all: remove, rename, replace, add, append. In each, those of a map in the order of their pointers.
+    /// Applies all operations: remove, rename, replace, add, append. The entries of a map run in the order of their
+    /// pointers.
     ///
     /// # Errors
-    /// The document is no JSON.
+    /// The document is not valid JSON.
     pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
         let mut root = Node::Raw(serde_json::from_slice(document)?);
         for steps in &self.remove {
@@ -109,8 +111,8 @@ impl JsonOperations {
     }
 }
 
-/// A part of a document, opened where someone looked into it. Of names that stand twice in an object the last counts,
-/// as for most readers, and the others are gone: removing a field must not leave another of its name.
+/// A part of a document, parsed on demand. If an object has a name twice, the last one counts, as for most parsers. The
+/// others are dropped, because otherwise they would remain after the field is removed.
 enum Node {
     Raw(Box<RawValue>),
     Object(IndexMap<String, Node>),
@@ -118,10 +120,10 @@ enum Node {
 }
 
 impl Node {
-    /// Opens an object or array.
+    /// Parses an object or array.
     fn open(&mut self) {
         let Self::Raw(raw) = self else { return };
-        // What is raw was parsed once, so it is valid; anything else stays as it is.
+        // Raw parts were checked when the document was parsed. Values other than objects and arrays stay raw.
         let opened = match raw.get().as_bytes().first() {
             Some(b'{') => serde_json::from_str::<IndexMap<String, Box<RawValue>>>(raw.get())
                 .map(|map| map.into_iter().map(|(k, v)| (k, Self::Raw(v))).collect())
@@ -164,8 +166,8 @@ impl Node {
         }
     }
 
-    /// Puts a value at a place, with the objects on the way to it. Where something else stands on the way, nothing
-    /// is done.
+    /// Sets the value of a field and creates missing objects on the path. If another type of value is on the path,
+    /// nothing changes.
     fn put(&mut self, steps: &[String], value: Self) {
         self.open();
         let Some((step, rest)) = steps.split_first() else {
@@ -189,7 +191,7 @@ impl Node {
         }
     }
 
-    /// Makes an array of what is none.
+    /// Appends to an array. Another value becomes the first element of a new array.
     fn append(&mut self, value: Self) {
         self.open();
         if let Self::Array(items) = self {
@@ -201,7 +203,7 @@ impl Node {
     }
 }
 
-/// A step as the index of an array: digits without a leading zero.
+/// The array index of a step: digits without a leading zero.
 fn index(step: &str) -> Option<usize> {
     let digits = !step.is_empty() && step.bytes().all(|b| b.is_ascii_digit());
     (digits && (step == "0" || !step.starts_with('0')))
@@ -225,7 +227,7 @@ mod tests {
     use serde_json::json;
     use std::collections::BTreeMap;
 
-    /// Operations written as in configuration.
+    /// Operations as written in the configuration.
     fn operations(config: Value) -> Result<JsonOperations, FieldError> {
         let map = |name: &str| -> BTreeMap<String, Value> {
             serde_json::from_value(config.get(name).cloned().unwrap_or(json!({}))).unwrap()
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_does_what_it_says() {
+    fn applies_each_operation() {
         for (config, before, after) in [
             (json!({"remove": ["/a"]}), r#"{"a":1,"b":2}"#, r#"{"b":2}"#),
             (
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_done_in_their_order() {
+    fn applies_operations_in_order() {
         let config = json!({
             "remove": ["/a"], "rename": {"/b": "/a"}, "replace": {"/a": 2}, "add": {"/a": 3}, "append": {"/a": 4}
         });
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_for_stays_as_it_is() {
+    fn keeps_other_fields_unchanged() {
         let rest = r#""z": 12345678901234567890123.10, "é":"\u00e9",  "a" : [1.0 , 2e5]"#;
         let document = format!("{{\"gone\":0,{rest}}}");
         assert_eq!(
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_stands_twice_is_removed_twice() {
+    fn removes_duplicate_names() {
         let twice = r#"{"a":{"secret":1},"b":1,"a":{"secret":2,"c":3}}"#;
         assert_eq!(
             applied(json!({"remove": ["/a/secret"]}), twice),
@@ -333,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_at_its_entry() {
+    fn reports_errors_at_their_entries() {
         let pointer = |config| operations(config).unwrap_err().pointer().to_owned();
         assert_eq!(pointer(json!({"remove": ["/a", "b"]})), "/remove/json/1");
         assert_eq!(pointer(json!({"rename": {"/a": ""}})), "/rename/json/~1a");

@@ -1,4 +1,4 @@
-//! Spans of time.
+//! Durations.
 
 use super::{DURATION_FORMAT, UnitError, scaled};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -9,14 +9,14 @@ use std::fmt;
 use std::ops::Deref;
 use std::str::FromStr;
 
-/// A span of time, written `250ms`, `1.5s` or `1m30s`; units `ns`, `us`, `ms`, `s`, `m`, `h`, `d`.
+/// A duration such as `250ms`, `1.5s` or `1m30s`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d`.
 ///
-/// Derefs to [`std::time::Duration`]. What is parsed is at most 36500 days, so that adding it to an
-/// instant cannot overflow.
+/// Derefs to [`std::time::Duration`]. Parsed values are at most 36500 days, so that adding one to an instant cannot
+/// overflow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Duration(std::time::Duration);
 
-/// Nanoseconds of each unit, largest first; the flag says whether output may use decimals of it.
+/// Nanoseconds per unit, largest first. The flag says whether the output may use decimals of the unit.
 const TIME_UNITS: [(&str, u128, bool); 7] = [
     ("d", 86_400_000_000_000, false),
     ("h", 3_600_000_000_000, false),
@@ -30,7 +30,7 @@ const TIME_UNITS: [(&str, u128, bool); 7] = [
 const LONGEST: u128 = 36_500 * 86_400_000_000_000;
 
 impl Duration {
-    /// No time at all.
+    /// A duration of zero.
     pub const ZERO: Self = Self(std::time::Duration::ZERO);
 
     /// This many whole seconds.
@@ -43,7 +43,7 @@ impl Duration {
         Self(std::time::Duration::from_millis(milliseconds))
     }
 
-    /// The standard library's form.
+    /// The standard library's type.
     pub const fn get(self) -> std::time::Duration {
         self.0
     }
@@ -75,7 +75,7 @@ impl FromStr for Duration {
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let wrong = || {
             UnitError::new(format!(
-                "`{text}` is no duration: write a number with one of the units ns, us, ms, s, m, h \
+                "invalid duration `{text}`: write a number with one of the units ns, us, ms, s, m, h \
                  and d, for example `250ms` or `1m30s`"
             ))
         };
@@ -84,7 +84,7 @@ impl FromStr for Duration {
         }
         let mut rest = text;
         let mut total: u128 = 0;
-        // Units must become smaller from part to part: `1m30s`, not `30s1m` or `1s1s`.
+        // Each unit must be smaller than the one before it: `1m30s`, not `30s1m` or `1s1s`.
         let mut limit = u128::MAX;
         while !rest.is_empty() {
             let digits = rest
@@ -141,7 +141,8 @@ impl fmt::Display for Duration {
                 let fraction = format!("{:0width$}", nanos % unit);
                 format!("{}.{}{name}", nanos / unit, fraction.trim_end_matches('0'))
             });
-        // The first of equal length wins: whole numbers, and the larger unit.
+        // Of equally short forms, the first one is used: whole numbers before decimals, larger units before smaller
+        // ones.
         let shortest = whole
             .chain(decimal)
             .min_by_key(String::len)
@@ -210,7 +211,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn durations_are_read_and_written_in_their_shortest_form() {
+    fn parses_durations_and_prints_the_shortest_form() {
         for (text, nanos, written) in [
             ("250ms", 250_000_000, "250ms"),
             ("5s", 5_000_000_000, "5s"),
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_durations_say_what_is_right() {
+    fn reports_invalid_durations_with_an_example() {
         for text in [
             "",
             "s",

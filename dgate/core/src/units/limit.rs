@@ -1,4 +1,4 @@
-//! Bounds that can be taken away.
+//! Limits that can be turned off.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, DeserializeOwned, Deserializer};
@@ -7,19 +7,19 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-/// A bound that can be taken away: a `T`, or `none` (also null).
+/// A limit that can be turned off: a `T`, or `none` (or null).
 ///
-/// What `none` means is said by the field: unlimited for a limit, off for a listener.
+/// The field defines what `none` means: unlimited for a limit, off for a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Limit<T> {
-    /// Bounded by this.
+    /// The limit.
     Of(T),
-    /// Not bounded, or off.
+    /// No limit, or off.
     None,
 }
 
 impl<T: Copy> Limit<T> {
-    /// The bound, if there is one.
+    /// The limit, if there is one.
     pub fn get(self) -> Option<T> {
         match self {
             Self::Of(bound) => Some(bound),
@@ -29,7 +29,7 @@ impl<T: Copy> Limit<T> {
 }
 
 impl<T> Limit<T> {
-    /// The bound by reference, if there is one.
+    /// A reference to the limit, if there is one.
     pub fn as_option(&self) -> Option<&T> {
         match self {
             Self::Of(bound) => Some(bound),
@@ -76,7 +76,7 @@ impl<T: Serialize> Serialize for Limit<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Limit<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // By way of a value and not by an untagged enum, which would hide what `T` says is wrong.
+        // Deserialized through a `Value` instead of an untagged enum, which would hide the error message of `T`.
         match serde_json::Value::deserialize(deserializer)? {
             serde_json::Value::Null => Ok(Self::None),
             serde_json::Value::String(text) if text == "none" => Ok(Self::None),
@@ -114,7 +114,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn limits_take_none_and_null() {
+    fn accepts_none_and_null() {
         for (value, limit) in [
             (json!("10s"), Limit::Of(Duration::from_secs(10))),
             (json!("none"), Limit::None),

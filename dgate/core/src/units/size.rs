@@ -1,4 +1,4 @@
-//! Numbers of bytes.
+//! Sizes in bytes.
 
 use super::{SIZE_FORMAT, UnitError, scaled};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -12,7 +12,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Size(u64);
 
-/// Bytes of each unit. Where two forms are equally short, the earlier is written.
+/// Bytes per unit. Of equally short forms, the first one is used.
 const SIZE_UNITS: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -69,7 +69,7 @@ impl FromStr for Size {
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let wrong = || {
             UnitError::new(format!(
-                "`{text}` is no size: write bytes as a number, or a number with one of the units \
+                "invalid size `{text}`: write bytes as a number, or a number with one of the units \
                  KiB, MiB, GiB, TiB, KB, MB, GB and TB, for example `64KiB`"
             ))
         };
@@ -91,7 +91,7 @@ impl FromStr for Size {
             .ok_or_else(wrong)?
             .and_then(|bytes| u64::try_from(bytes).ok())
             .map(Self)
-            .ok_or_else(|| UnitError::new(format!("`{text}` is more than 64 bits can count")))
+            .ok_or_else(|| UnitError::new(format!("`{text}` does not fit into 64 bits")))
     }
 }
 
@@ -111,7 +111,7 @@ impl fmt::Display for Size {
 }
 
 impl Serialize for Size {
-    /// Text where a unit fits, otherwise a number.
+    /// Serialized as a text with a unit if one fits, otherwise as a number.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let text = self.to_string();
         if text.ends_with('B') {
@@ -175,7 +175,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn sizes_are_read_and_written_in_their_shortest_form() {
+    fn parses_sizes_and_prints_the_shortest_form() {
         for (value, bytes, written) in [
             (json!(1024), 1024, json!("1KiB")),
             (json!("64KiB"), 65536, json!("64KiB")),

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-/// One status or all from one to another: `429`, or `500-599`.
+/// One status or a range of them: `429` or `500-599`.
 ///
 /// ```
 /// use dgate_core::units::Statuses;
@@ -23,11 +23,11 @@ pub struct Statuses {
 }
 
 impl Statuses {
-    /// All from `first` to `last`, both included.
+    /// All statuses from `first` to `last`, inclusive.
     pub const fn new(first: u16, last: u16) -> Self {
         Self { first, last }
     }
-    /// Whether a status is one of them.
+    /// Whether the range contains a status.
     pub fn contains(self, status: StatusCode) -> bool {
         (self.first..=self.last).contains(&status.as_u16())
     }
@@ -47,8 +47,7 @@ impl FromStr for Statuses {
                 Ok(Self { first, last })
             }
             _ => Err(UnitError::new(format!(
-                "`{text}` is no set of statuses: write one such as 429, or two from 100 to 599, the lower one \
-                 first, such as `500-599`"
+                "invalid statuses `{text}`: write a status from 100 to 599 such as 429, or an ascending range such as `500-599`"
             ))),
         }
     }
@@ -79,7 +78,7 @@ impl<'de> Deserialize<'de> for Statuses {
             type Value = Statuses;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a status such as 429, or two such as `500-599`")
+                f.write_str("a status such as 429, or a range such as `500-599`")
             }
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Statuses, E> {
                 text.parse().map_err(E::custom)
@@ -106,7 +105,7 @@ impl JsonSchema for Statuses {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "A status such as `429`, or all from one to another, such as `500-599`.",
+            "description": "A status such as `429`, or a range such as `500-599`.",
             "type": ["integer", "string"],
             "minimum": 100,
             "maximum": 599,
@@ -121,7 +120,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn one_status_and_ranges_are_read_and_written() {
+    fn parses_and_prints_statuses_and_ranges() {
         for (value, inside, outside) in [
             (json!(429), 429, 428),
             (json!("500-599"), 599, 499),

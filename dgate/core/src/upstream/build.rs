@@ -1,43 +1,45 @@
-//! From what a service says to its endpoints: one for each URL, or for each address of a URL's name. Made when the
-//! upstream is built, and again whenever its names stand for something else.
+//! Creates the endpoints of a service: one per URL, or one per resolved address of a URL. This runs when the upstream
+//! is built, and again whenever the addresses change.
 
 use super::balance::{Balancer, LoadBalancerConfig};
-use super::connect::Tls;
 use super::health::Way;
 use super::outer::Outer;
-use super::resolve::Found;
+use super::resolve::{Found, Resolve};
+use super::tls::Tls;
 use super::watch::{Watch, Wishes};
-use super::{Endpoint, Protocol, Shared};
+use super::{Endpoint, HeaderCase, Protocol, Shared};
 use crate::body::BoxError;
 use crate::layer::retry::RetryPolicy;
 use crate::metrics::{self, Names, Subject};
 use crate::target::Target;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-/// What a service says of its endpoints.
+/// The settings of a service for its endpoints.
 pub(super) struct Spec {
     pub(super) urls: Vec<(Target, u32)>,
     pub(super) balancing: LoadBalancerConfig,
     pub(super) wishes: Wishes,
     pub(super) name: Option<(String, String)>,
     pub(super) protocol: Protocol,
+    pub(super) header_case: HeaderCase,
     pub(super) tls: Arc<Tls>,
+    pub(super) resolver: Arc<dyn Resolve>,
 }
 
 impl Spec {
-    /// Under which names a state is shown; `None` for a service without a name.
+    /// The names for statistics. `None` for a service without a name.
     pub(super) fn names(&self, endpoint: &str) -> Option<Names> {
         let (namespace, name) = self.name.as_ref()?;
         Some([(&**namespace).into(), (&**name).into(), endpoint.into()])
     }
 
-    /// Namespace and name, for logs.
+    /// Namespace and name for logs.
     pub(super) fn name_of(&self) -> (Option<&str>, Option<&str>) {
         self.name.as_ref().map(|(a, b)| (&**a, &**b)).unzip()
     }
 
-    /// Hosts that have to be looked up.
+    /// The hosts that have to be resolved.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
         let hosts = self.urls.iter().map(|(target, _)| target.host());
         hosts.filter(|host| host.parse::<IpAddr>().is_err())
@@ -47,10 +49,10 @@ impl Spec {
         self.hosts().next().is_some()
     }
 
-    /// The endpoints, with what is the same in `older`.
+    /// Creates the endpoints, and reuses unchanged parts of `older`.
     ///
     /// # Errors
-    /// A host that cannot stand in a header.
+    /// A host that is not valid in a header.
     pub(super) fn shared(
         &self,
         found: &Found,
@@ -70,15 +72,17 @@ impl Spec {
                     let named = self.name.as_ref().map(|(namespace, name)| {
                         metrics::tally(Subject::Endpoint, namespace, name, label)
                     });
-                    Endpoint::new(target.clone(), named)?
+                    Endpoint::new(target.clone(), named, self.names(label))?
                 }
             };
             endpoint.target = target.clone();
             let watched = known.and_then(|k| k.watch.as_deref());
             endpoint.watch = Watch::new(&self.wishes, watched, self.names(label), || Way {
+                protocol: self.protocol.at(&target),
                 target,
-                protocol: self.protocol,
+                header_case: self.header_case,
                 tls: self.tls.clone(),
+                resolver: self.resolver.clone(),
             });
             endpoints.push(Arc::new(endpoint));
         }
@@ -86,6 +90,8 @@ impl Spec {
             watched: endpoints.iter().any(|e| e.watch.is_some()),
             endpoints,
             names: None,
+            root: OnceLock::new(),
+            resolver: self.resolver.clone(),
             dynamic: older.map(|o| o.dynamic.clone()).unwrap_or_default(),
             balancer,
             outer,
@@ -95,9 +101,9 @@ impl Spec {
         })
     }
 
-    /// A target for each address that is known, and the URL where none is. The addresses of a URL share its weight.
+    /// One target per known address, or the URL if none is known. The addresses of a URL share its weight.
     fn addressed(&self, found: &Found) -> Vec<(Target, u32)> {
-        /// What all weights are multiplied by, so that they can be shared.
+        /// All weights are multiplied by this number, so that they can be divided among addresses.
         const PARTS: u32 = 720;
         let shares = self.urls.iter().any(|(t, _)| found.contains_key(t.host()));
         if !shares {

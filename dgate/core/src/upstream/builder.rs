@@ -1,21 +1,27 @@
-//! Builds an upstream from what a service, or a program, says.
+//! Builds an upstream from a service or in a program.
 
 use super::Upstream;
+use super::advice::HostAdvice;
 use super::balance::LoadBalancerConfig;
 use super::build::Spec;
-use super::config::{Protocol, Timeouts, TimeoutsConfig, TlsConfig};
-use super::connect::Tls;
+use super::config::{HeaderCase, Protocol, Timeouts, TimeoutsConfig, TlsConfig};
 use super::forward::{Rules, Via};
 use super::health::HealthConfig;
 use super::outer::Outer;
 use super::resolve::{self, Resolve};
+use super::system::System;
+use super::tls::Tls;
 use super::watch::Wishes;
 use crate::body::BoxError;
 use crate::layer::breaker::{BreakerConfig, Scope};
 use crate::layer::inflight::MaxInflightConfig;
 use crate::layer::retry::{RetryConfig, RetryPolicy};
+use crate::layer::rewrite::Cut;
+use crate::pipeline::end::Marker;
+use crate::pipeline::{Inner, Pipeline, PipelineLayer};
 use crate::target::Target;
 use std::sync::Arc;
+use tower_layer::Layer;
 
 /// Builds an [`Upstream`].
 #[must_use = "a builder does nothing until `.build()`"]
@@ -34,52 +40,65 @@ pub struct UpstreamBuilder {
     preserve_host: bool,
     drop_query: bool,
     hide: bool,
+    keep_location: bool,
+    header_case: HeaderCase,
     heir_of: Option<Upstream>,
     name: Option<(String, String)>,
     resolver: Option<Arc<dyn Resolve>>,
+    layers: Vec<PipelineLayer>,
 }
 
 impl UpstreamBuilder {
-    /// Adds an endpoint, `http://` or `https://`, with an optional base path.
+    /// Adds an endpoint: an `http://`, `https://` or `h2c://` URL with an optional base path.
     pub fn endpoint(self, url: impl Into<String>) -> Self {
         self.weighted(url, 1)
     }
-    /// Adds an endpoint that gets `weight` times the share of one with weight 1.
+    /// Adds an endpoint with a weight. Weight 2 gets twice as many requests as weight 1.
     pub fn weighted(mut self, url: impl Into<String>, weight: u32) -> Self {
         self.urls.push((url.into(), weight));
         self
     }
-    /// Turns retries on. Without it an upstream tries once; a service of the gateway retries by default.
+    /// Turns on retries. An upstream has none by default, but services of the gateway do.
     pub fn retry(mut self, config: RetryConfig) -> Self {
         self.retry = (config.attempts > 0).then_some(config);
         self
     }
-    /// Sets how requests are spread over the endpoints.
+    /// Sets how requests are distributed over the endpoints.
     pub fn load_balancer(mut self, config: LoadBalancerConfig) -> Self {
         self.balancing = config;
         self
     }
-    /// Puts a circuit breaker before each endpoint, or before all of them.
+    /// Adds a circuit breaker for each endpoint or for the whole upstream, depending on its `scope`.
     pub fn breaker(mut self, config: BreakerConfig) -> Self {
         self.breaker = Some(config);
         self
     }
-    /// Checks the health of the endpoints. Active checks are a task that ends with the upstream.
+    /// Checks the health of the endpoints. Active checks run in a task that ends with the upstream.
     pub fn health_check(mut self, config: HealthConfig) -> Self {
         self.health = Some(config);
         self
     }
-    /// Bounds the requests under way.
+    /// Limits the number of concurrent requests.
     pub fn max_inflight(mut self, config: MaxInflightConfig) -> Self {
         self.inflight = Some(config);
         self
     }
-    /// Sets time limits over the defaults.
+    /// Adds a layer around each attempt, inside those added before. The request has the URL and the headers that are
+    /// sent, so signatures belong here. The layer can change everything but the endpoint, and must keep the extensions.
+    pub fn layer<L>(mut self, layer: L) -> Self
+    where
+        L: Layer<Pipeline> + Send + Sync + 'static,
+        L::Service: Inner,
+    {
+        self.layers.push(PipelineLayer::new(layer));
+        self
+    }
+    /// Sets the time limits.
     pub fn timeouts(mut self, config: &TimeoutsConfig) -> Self {
         self.timeouts = self.timeouts.with(config);
         self
     }
-    /// Sets which HTTP it speaks.
+    /// Sets the HTTP version.
     pub fn protocol(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
         self
@@ -89,7 +108,7 @@ impl UpstreamBuilder {
         self.tls = config;
         self
     }
-    /// Sets the name in `Via`; default: one for the process.
+    /// Sets the name in `Via`. By default, the process has a random one.
     pub fn via(mut self, via: Via) -> Self {
         self.via = Some(via);
         self
@@ -99,45 +118,61 @@ impl UpstreamBuilder {
         self.preserve_host = preserve;
         self
     }
-    /// Sends no query string.
+    /// Removes the query string from requests.
     pub fn disable_query_params(mut self, disable: bool) -> Self {
         self.drop_query = disable;
         self
     }
-    /// Adds no `Via` to responses.
+    /// Sets whether redirects to the endpoint's own address lead to the client's address instead. On by default. It
+    /// needs [`Client::address`](crate::exchange::Client::address), which a gateway sets.
+    pub fn rewrite_location(mut self, rewrite: bool) -> Self {
+        self.keep_location = !rewrite;
+        self
+    }
+    /// Sets the spelling of header names in HTTP/1 requests.
+    pub fn header_case(mut self, case: HeaderCase) -> Self {
+        self.header_case = case;
+        self
+    }
+    /// Does not add `Via` to requests and responses. Requests get `CDN-Loop` instead.
     pub fn hide_dgate_headers(mut self, hide: bool) -> Self {
         self.hide = hide;
         self
     }
-    /// Sets who knows the addresses of names; default: the system's DNS and `/etc/hosts`.
+    /// Sets the resolver for host names. The default uses the system's DNS servers and `/etc/hosts`.
     pub fn resolver(mut self, resolver: Arc<dyn Resolve>) -> Self {
         self.resolver = Some(resolver);
         self
     }
-    /// Counts attempts at its endpoints under this namespace and name.
+    /// Sets the namespace and the name for logs and statistics.
     pub fn named(mut self, namespace: impl Into<String>, name: impl Into<String>) -> Self {
         self.name = Some((namespace.into(), name.into()));
         self
     }
-    /// Takes over from an older upstream what is still the same: kept connections, and the state of breakers, health
-    /// and limits.
+    /// Takes over unchanged parts of an older upstream: idle connections, and the state of circuit breakers, health
+    /// checks and limits.
     pub fn inherit(mut self, older: &Upstream) -> Self {
         self.heir_of = Some(older.clone());
         self
     }
 
-    /// Builds it; nothing is connected yet.
+    /// Builds the upstream. It does not connect yet.
     ///
     /// # Errors
-    /// A URL that is no target, TLS settings that do not parse.
+    /// An invalid URL, or invalid TLS settings.
     pub fn build(self) -> Result<Upstream, BoxError> {
         let mut urls = Vec::with_capacity(self.urls.len());
         for (url, weight) in &self.urls {
             urls.push((url.parse::<Target>()?, *weight));
         }
-        // Connections made under other settings are not for us.
+        let host_advice = match &self.heir_of {
+            Some(older) => older.rules.host_advice.clone(),
+            None => Arc::new(HostAdvice::new(self.name.clone())),
+        };
+        // Connections with other protocol or TLS settings cannot be reused. Health checks keep their header case.
         let older = self
             .heir_of
+            .filter(|o| o.rules.header_case == self.header_case)
             .filter(|o| o.shared.protocol == self.protocol && o.shared.tls.same(&self.tls));
         let found = older.as_ref().map(|o| o.shared.found()).unwrap_or_default();
         let older = older.map(|o| o.shared.current());
@@ -160,7 +195,9 @@ impl UpstreamBuilder {
             balancing: self.balancing,
             name: self.name,
             protocol: self.protocol,
+            header_case: self.header_case,
             tls,
+            resolver: self.resolver.unwrap_or_else(System::shared),
         };
         let retry = self.retry.map(|config| {
             let same = older.and_then(|o| o.retry.clone().filter(|r| *r.config() == config));
@@ -175,17 +212,22 @@ impl UpstreamBuilder {
         let shared = spec.shared(&found, older, retry, outer)?;
         Ok(Upstream {
             shared: match spec.has_names() {
-                true => resolve::following(spec, found, shared, self.resolver),
+                true => resolve::following(spec, found, shared),
                 false => Arc::new(shared),
             },
             fallback: None,
             once: false,
+            _marker: Marker,
             rules: Arc::new(Rules {
                 via: self.via.unwrap_or_else(|| Via::process().clone()),
-                strip_segments: 0,
+                cut: Cut::Segments(0),
+                layers: super::layered::stack(&self.layers),
                 keep_query: !self.drop_query,
                 preserve_host: self.preserve_host,
                 hide: self.hide,
+                rewrite_location: !self.keep_location,
+                header_case: self.header_case,
+                host_advice,
             }),
             timeouts: self.timeouts,
         })

@@ -1,113 +1,141 @@
-//! From a service to the endpoint of one attempt, and back with what came of it.
+//! Chooses the endpoint of an attempt, and records the result.
 //!
-//! An endpoint gets the attempt when it was not tried yet, is healthy and its breaker lets it through. Tried ones come
-//! next; while none is healthy, health is no criterion (panic); a breaker always is.
+//! An endpoint qualifies if this request has not tried it, it accepts connections, it is healthy, and its circuit is
+//! not open. If none qualifies, the next best one is tried anyway. Only an open circuit is never ignored.
 
+use super::attempt::Progress;
 use super::balance::Loaded;
 use super::client::Sent;
 use super::watch::{Visit, Watch};
-use super::{Endpoint, Progress, Upstream};
+use super::{Endpoint, Shared, Upstream, owned};
 use crate::body::hold;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::breaker::circuit_open;
+use crate::target::Target;
 use http::request::Parts;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
+/// The number of targets from hooks whose connections are kept.
+const MAX_DYNAMIC: usize = 256;
+
+/// What speaks against an endpoint, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Good,
+    /// It accepts connections, but this request has already tried it.
+    Tried,
+    /// Connections to it failed recently. It may be back.
+    Aside,
+    /// Health checks reject it, and the endpoints that they prefer accept no connections.
+    Unfit,
+    Last,
+}
+
+impl Rank {
+    fn of(healthy: bool, aside: bool, tried: bool) -> Self {
+        match (healthy, aside, tried) {
+            (true, false, false) => Self::Good,
+            (true, false, true) => Self::Tried,
+            (true, true, false) => Self::Aside,
+            (false, _, false) => Self::Unfit,
+            _ => Self::Last,
+        }
+    }
+}
+
 impl Upstream {
-    /// The balancer's choice: another endpoint than those tried, while there is one.
+    /// The endpoint to which the client has its own connection, for the first attempt.
+    pub(super) fn of_client(
+        &self,
+        ctx: &Exchange,
+        progress: &Mutex<Progress>,
+    ) -> Option<Arc<Endpoint>> {
+        let client = ctx.client().connection.as_ref().filter(|c| c.owns())?;
+        let at = owned::endpoint(client, &self.shared.endpoints)?;
+        let endpoint = &self.shared.endpoints[at];
+        if !progress.lock().tried.is_empty() {
+            return None;
+        }
+        if let Some(watch) = &endpoint.watch {
+            Self::visit(watch, progress).ok()?;
+        }
+        progress.lock().tried.push(at);
+        Some(endpoint.clone())
+    }
+
+    /// The endpoint for a target from a hook. If the target is configured too, it is that endpoint.
+    pub(super) fn dynamic(&self, target: Target) -> Result<Arc<Endpoint>, Error> {
+        let endpoints = self.shared.endpoints.iter();
+        let known: SmallVec<[_; 4]> = endpoints.filter(|e| e.target.is_at(&target)).collect();
+        if let Some(known) = fastrand::choice(&known) {
+            return Ok(Arc::clone(known));
+        }
+        let mut dynamic = self.shared.dynamic.lock();
+        if let Some(known) = dynamic.get(&target) {
+            return Ok(known.clone());
+        }
+        if dynamic.len() >= MAX_DYNAMIC {
+            // Any of them can go, since only idle connections are lost.
+            let any = dynamic.keys().next().cloned();
+            any.and_then(|any| dynamic.remove(&any));
+        }
+        let made = Endpoint::new(target.clone(), None, None)
+            .map(Arc::new)
+            .map_err(|e| Error::new(ErrorKind::Internal).with_cause(e))?;
+        dynamic.insert(target, made.clone());
+        Ok(made)
+    }
+
+    /// Chooses an endpoint with the balancer, if possible one that this request has not tried.
     pub(super) fn choose(
         &self,
         ctx: &Exchange,
         parts: &Parts,
         progress: &Mutex<Progress>,
     ) -> Result<Arc<Endpoint>, Error> {
-        let endpoints = &self.shared.endpoints;
-        if self.shared.watched {
-            return self.choose_watched(ctx, parts, &mut progress.lock());
-        }
-        match endpoints.len() {
-            0 => Err(ErrorKind::NoEndpoint.into()),
-            1 => Ok(endpoints[0].clone()),
-            _ => {
-                let balancer = &self.shared.balancer;
-                let tried = &mut progress.lock().tried;
-                let at = balancer
-                    .pick(ctx, parts, endpoints, |at| !tried.contains(&at))
-                    .or_else(|| balancer.pick(ctx, parts, endpoints, |_| true))
-                    .ok_or(ErrorKind::NoEndpoint)?;
-                tried.push(at);
-                Ok(endpoints[at].clone())
+        let shared = &self.shared;
+        if ctx.attempt() > 0
+            && let Some(newer) = shared.newer()
+        {
+            let mut progress = progress.lock();
+            let known = progress.newer.as_ref();
+            if !known.is_some_and(|known| Arc::ptr_eq(known, &newer)) {
+                progress.newer = Some(newer.clone());
+                progress.tried.clear();
             }
+            return newer.choose(ctx, parts, &mut progress);
+        }
+        match &*shared.endpoints {
+            [] => Err(ErrorKind::NoEndpoint.into()),
+            [only] if !shared.watched => Ok(only.clone()),
+            _ => shared.choose(ctx, parts, &mut progress.lock()),
         }
     }
 
-    fn choose_watched(
-        &self,
-        ctx: &Exchange,
-        parts: &Parts,
-        progress: &mut Progress,
-    ) -> Result<Arc<Endpoint>, Error> {
-        let (endpoints, balancer) = (&self.shared.endpoints, &self.shared.balancer);
-        let watch = |at: usize| endpoints[at].watch.as_ref();
-        let healthy = |at: usize| watch(at).is_none_or(|w| w.fit());
-        let panic = !(0..endpoints.len()).any(|at| balancer.serves(at) && healthy(at));
-        // Those whose breaker let nothing through after all: others were quicker to be its probes.
-        let mut refused: SmallVec<[usize; 4]> = SmallVec::new();
-        loop {
-            let tried = &progress.tried;
-            let takes = |at: usize| {
-                (panic || healthy(at))
-                    && !refused.contains(&at)
-                    && watch(at).is_none_or(|w| w.admits())
-            };
-            let choice = balancer
-                .pick(ctx, parts, endpoints, |at| {
-                    !tried.contains(&at) && takes(at)
-                })
-                .or_else(|| balancer.pick(ctx, parts, endpoints, takes));
-            let Some(at) = choice else {
-                return Err(match endpoints.is_empty() {
-                    true => ErrorKind::NoEndpoint.into(),
-                    false => self.all_open(),
-                });
-            };
-            if let Some(watch) = watch(at) {
-                match Visit::begin(watch) {
-                    Ok(visit) => progress.visit = Some(Box::new(visit)),
-                    Err(_) => {
-                        refused.push(at);
-                        continue;
-                    }
-                }
-            }
-            progress.tried.push(at);
-            return Ok(endpoints[at].clone());
-        }
+    /// Whether there is a good endpoint that this request has not tried.
+    pub(super) fn has_another(&self, progress: &Mutex<Progress>) -> bool {
+        let progress = progress.lock();
+        let shared = progress.newer.as_ref().unwrap_or(&self.shared);
+        // Attempts are not recorded if there is only one endpoint.
+        let more = shared.endpoints.len() > 1;
+        more && shared.serving().any(|at| {
+            let aside = shared.endpoints[at].reach.is_aside();
+            !aside && !progress.tried.contains(&at) && shared.is_fit(at) && shared.admits(at)
+        })
     }
 
-    /// Begins a visit to an endpoint that a hook chose.
+    /// Starts an attempt at an endpoint that a hook has chosen.
     pub(super) fn visit(watch: &Arc<Watch>, progress: &Mutex<Progress>) -> Result<(), Error> {
         let visit = Visit::begin(watch).map_err(circuit_open)?;
         progress.lock().visit = Some(Box::new(visit));
         Ok(())
     }
 
-    /// The error when every breaker is open: the first that will let something through says when.
-    fn all_open(&self) -> Error {
-        let watches = self
-            .shared
-            .endpoints
-            .iter()
-            .filter_map(|e| e.watch.as_ref());
-        let breakers = watches.filter_map(|w| w.breaker.as_ref());
-        circuit_open(breakers.map(|b| b.retry_in()).min().unwrap_or_default())
-    }
-
-    /// Ends the visit of an attempt, if there is one. An answer is load until its body has ended; that of an upgraded
-    /// connection is given back.
+    /// Ends an attempt, if there is one. The response counts as load until its body has ended. The load guard of an
+    /// upgraded connection is returned.
     pub(super) fn left(
         &self,
         sent: &mut Result<Sent, Error>,
@@ -127,5 +155,78 @@ impl Upstream {
             Ok(Sent::Switched(..)) => Some(loaded),
             Err(_) => None,
         }
+    }
+}
+
+impl Shared {
+    fn choose(
+        &self,
+        ctx: &Exchange,
+        parts: &Parts,
+        progress: &mut Progress,
+    ) -> Result<Arc<Endpoint>, Error> {
+        let (endpoints, balancer) = (&self.endpoints, &self.balancer);
+        let panic = self.watched && !self.serving().any(|at| self.is_fit(at));
+        // Endpoints whose breaker rejected this attempt after all, because other requests became its probes first.
+        let mut refused: SmallVec<[usize; 4]> = SmallVec::new();
+        loop {
+            let tried = &progress.tried;
+            let rank = |at: usize| {
+                let takes = self.admits(at) && !refused.contains(&at);
+                let aside = endpoints[at].reach.is_aside();
+                takes.then(|| Rank::of(panic || self.is_fit(at), aside, tried.contains(&at)))
+            };
+            let good = |at| rank(at) == Some(Rank::Good);
+            let choice = balancer
+                .pick(ctx, parts, endpoints, !tried.is_empty(), good)
+                .or_else(|| {
+                    let best = self.serving().filter_map(rank).min()?;
+                    let next = |at| rank(at) == Some(best);
+                    let choice = balancer.pick(ctx, parts, endpoints, true, next);
+                    if best == Rank::Aside && tried.is_empty() {
+                        // Otherwise the first endpoint that is back would get all requests for a while.
+                        endpoints.iter().for_each(|e| e.reach.forgive());
+                    }
+                    choice
+                });
+            let Some(at) = choice else {
+                return Err(self.all_open());
+            };
+            let endpoint = &endpoints[at];
+            if let Some(watch) = &endpoint.watch {
+                match Visit::begin(watch) {
+                    Ok(visit) => progress.visit = Some(Box::new(visit)),
+                    Err(_) => {
+                        refused.push(at);
+                        continue;
+                    }
+                }
+            }
+            progress.tried.push(at);
+            endpoint.reach.tried();
+            return Ok(endpoint.clone());
+        }
+    }
+
+    /// The endpoints whose weights give them requests.
+    fn serving(&self) -> impl Iterator<Item = usize> {
+        (0..self.endpoints.len()).filter(|at| self.balancer.serves(*at))
+    }
+
+    fn is_fit(&self, at: usize) -> bool {
+        let watch = self.endpoints[at].watch.as_ref();
+        watch.is_none_or(|watch| watch.fit())
+    }
+
+    fn admits(&self, at: usize) -> bool {
+        let watch = self.endpoints[at].watch.as_ref();
+        watch.is_none_or(|watch| watch.admits())
+    }
+
+    /// The error if all circuits are open. `Retry-After` comes from the one that will accept a call first.
+    fn all_open(&self) -> Error {
+        let watches = self.endpoints.iter().filter_map(|e| e.watch.as_ref());
+        let breakers = watches.filter_map(|w| w.breaker.as_ref());
+        circuit_open(breakers.map(|b| b.retry_in()).min().unwrap_or_default())
     }
 }

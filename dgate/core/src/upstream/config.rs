@@ -1,18 +1,19 @@
-//! How to talk to an upstream: the settings that services, routes and programs share.
+//! The settings for upstream connections, shared by services, routes and programs.
 
+use crate::target::Target;
 use crate::units::{Duration as Text, Limit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Which HTTP an upstream speaks.
+/// HTTP version for an upstream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
-    /// HTTP/1.1 over plain connections, what ALPN agrees on over TLS.
+    /// HTTP/1.1 without TLS, and negotiated by ALPN with TLS.
     #[default]
     Auto,
-    /// HTTP/1.1 always.
+    /// Always HTTP/1.1.
     Http1,
     /// HTTP/2 over TLS.
     Http2,
@@ -20,48 +21,67 @@ pub enum Protocol {
     H2c,
 }
 
-/// Time limits towards an upstream. A field left out has its default, or on a route the service's value.
+impl Protocol {
+    /// The protocol for one target, whose URL may name it.
+    pub(super) fn at(self, target: &Target) -> Self {
+        if target.h2c() { Self::H2c } else { self }
+    }
+}
+
+/// Spelling of header names in HTTP/1.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HeaderCase {
+    /// `content-length`
+    #[default]
+    Lower,
+    /// `Content-Length`
+    Title,
+}
+
+/// Timeouts for an upstream. Missing fields have their default, or on a route the value of the service.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimeoutsConfig {
-    /// For a connection, TLS handshake included. Default 1s.
+    /// Timeout for a connection with its TLS handshake, but without the DNS lookup. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect: Option<Limit<Text>>,
-    /// For all attempts together, up to the response head; anew with each piece of a request body that arrives.
-    /// Default 30s.
+    /// Timeout for all attempts together, until the response head. It starts again with each part of the request body
+    /// that arrives. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Limit<Text>>,
-    /// For one attempt, up to the response head; anew with each piece of a request body that arrives.
-    /// Default none.
+    /// Timeout for one attempt, until the response head. It starts again with each part of the request body that
+    /// arrives. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<Limit<Text>>,
-    /// Between two frames of a response body. Default 60s. A stream as a whole has no limit.
+    /// Maximum pause in a response body. Its total time is not limited. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle: Option<Limit<Text>>,
 }
 
-/// TLS towards an upstream.
+/// TLS for an upstream.
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TlsConfig {
-    /// Name in SNI and in the certificate. Default: the host of the URL.
+    /// Host name for SNI and the certificate. Default: the host of the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// PEM certificates that are trusted instead of the system's.
+    /// Trusted certificates in PEM, instead of the system's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_cert: Option<String>,
-    /// PEM certificate chain that identifies the gateway.
+    /// Client certificate of the gateway with its chain, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_cert: Option<String>,
-    /// PEM private key of `client_cert`. Never given out; left out of a change, the one that is stored stays.
+    /// Private key of `client_cert` in PEM. It cannot be read back, and a change without it keeps the stored one.
     #[serde(skip_serializing)]
     #[schemars(extend("writeOnly" = true))]
     pub client_key: Option<String>,
-    /// Takes any certificate. Default false.
+    /// Accepts every certificate. Default false.
     pub skip_verify: bool,
-    /// `1.2` or `1.3`. Default 1.2.
+    /// Minimum TLS version: `1.2` or `1.3`. Default 1.2.
     #[schemars(regex(pattern = "^1\\.[23]$"))]
     pub min_version: String,
 }
@@ -100,8 +120,10 @@ impl Default for Timeouts {
     fn default() -> Self {
         let secs = |s| Some(Duration::from_secs(s));
         Self {
-            connect: secs(1),
-            request: secs(30),
+            // Allows for two lost packets, which are sent again after 1 s and after 3 s (RFC 6298).
+            connect: secs(5),
+            // Long polls take 30 to 50 s.
+            request: secs(60),
             attempt: None,
             idle: secs(60),
         }

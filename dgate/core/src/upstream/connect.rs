@@ -1,14 +1,17 @@
-//! A connection to an endpoint: TCP, TLS by rustls, and which HTTP it speaks.
+//! Opens connections to endpoints: resolves the address, connects, and sets the TCP options that detect dead peers.
 
 use super::Protocol;
-use super::public::is_public;
+use super::public::may_be_at;
 use super::race::{interleaved, race};
+use super::resolve::{PATIENCE, Resolve};
+use super::tls::Tls;
+use crate::alive::Watch;
 use crate::batch::BatchedStream;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
+use smallvec::SmallVec;
 use socket2::{SockRef, TcpKeepalive};
-use std::cell::Cell;
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::IpAddr;
@@ -19,53 +22,99 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// A connected stream, plain or TLS.
-pub(super) enum Stream {
+pub(super) struct Stream {
+    io: Io,
+    /// Number of bytes sent since the last read.
+    unanswered: usize,
+    /// Whether the kernel closes the connection if sent data is not acknowledged.
+    #[cfg(target_os = "linux")]
+    timed: bool,
+    /// Set for connections that several requests share.
+    watch: Option<Watch>,
+}
+
+enum Io {
     Plain(BatchedStream),
     #[cfg(feature = "tls")]
     Tls(Box<tokio_rustls::client::TlsStream<BatchedStream>>),
 }
 
-thread_local! { static PROBING: Cell<bool> = const { Cell::new(false) }; }
-
-/// Polls a connection at rest so that its reads ask the kernel whether the other side has closed. The
-/// runtime knows that only from its driver's last turn, and a busy worker takes one every few dozen polls.
-pub(super) fn probing<T>(poll: impl FnOnce() -> T) -> T {
-    PROBING.set(true);
-    let result = poll();
-    PROBING.set(false);
-    result
-}
-
-/// Between probes of a connection on which nothing moves.
-const PROBE: Duration = Duration::from_secs(10);
-/// After this long without a sign of life, the other side has gone.
+/// If sent data is not acknowledged for this time, the other side has gone, because a firewall forgot the connection or
+/// a machine disappeared. TCP itself would retry for a quarter of an hour. An interruption of 5 s is survived, because
+/// the kernel sends again after 0.2, 0.6, 1.4, 3 and 6.2 s.
+pub(super) const GONE: Duration = Duration::from_secs(8);
+/// The amount of data that an upstream accepts without reading. The kernel counts the time in which the upstream reads
+/// nothing as time without an acknowledgement, so larger uploads have no such timeout.
 #[cfg(target_os = "linux")]
-const GONE: Duration = Duration::from_secs(30);
+const UNREAD: usize = 32 * 1024;
+/// The interval of keepalive probes on an idle shared connection.
+const PROBE: Duration = Duration::from_secs(10);
 
 impl Stream {
-    /// Has the kernel find out when the other side has vanished, for a connection that requests share and a dead one
-    /// would swallow them all. Not by HTTP/2's own pings: gRPC servers close connections on which they come more often
-    /// than every 5 minutes, with all living streams.
-    pub(super) fn keep_alive(&self) -> io::Result<()> {
-        let socket = SockRef::from(self.tcp());
-        let probes = TcpKeepalive::new().with_time(PROBE).with_interval(PROBE);
-        socket.set_tcp_keepalive(&probes)?;
-        // Also when something was sent and is not acknowledged, which TCP tries for a quarter of an hour.
+    fn new(io: Io) -> io::Result<Self> {
+        let stream = Self {
+            io,
+            unanswered: 0,
+            #[cfg(target_os = "linux")]
+            timed: true,
+            watch: None,
+        };
         #[cfg(target_os = "linux")]
-        socket.set_tcp_user_timeout(Some(GONE))?;
-        Ok(())
+        SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(GONE))?;
+        Ok(stream)
+    }
+
+    /// Prepares a connection that several requests share, because all of them would hang if it were dead. It also ends
+    /// if the other side disappears while nothing is sent, and regardless of the amount of data sent.
+    pub(super) fn shared(mut self) -> io::Result<Self> {
+        let probes = TcpKeepalive::new()
+            .with_time(PROBE)
+            .with_interval(PROBE)
+            .with_retries(2);
+        let socket = SockRef::from(self.tcp());
+        socket.set_tcp_keepalive(&probes)?;
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_user_timeout(None)?;
+        self.watch = Some(Watch::new(GONE));
+        Ok(self)
     }
 
     pub(super) fn tcp(&self) -> &TcpStream {
-        match self {
-            Self::Plain(stream) => stream.as_ref(),
+        match &self.io {
+            Io::Plain(stream) => stream.as_ref(),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.get_ref().0.as_ref(),
+            Io::Tls(stream) => stream.get_ref().0.as_ref(),
         }
     }
 
-    /// Whether the kernel has seen the end or a reset; one system call.
-    fn closed(&self) -> bool {
+    /// Must be called before this number of bytes is sent.
+    fn sends(&mut self, bytes: usize) {
+        self.unanswered = self.unanswered.saturating_add(bytes);
+        #[cfg(target_os = "linux")]
+        if self.watch.is_none() && self.timed != (self.unanswered <= UNREAD) {
+            self.timed = !self.timed;
+            let limit = self.timed.then_some(GONE);
+            // If this fails, a dead connection is only detected later.
+            let _ = SockRef::from(self.tcp()).set_tcp_user_timeout(limit);
+        }
+    }
+
+    /// Whether the other side of a shared connection has gone. Called after reads and before writes, because the last
+    /// one before a pause has to start the timer.
+    fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        if self.unanswered == 0 {
+            return Poll::Pending;
+        }
+        let Some(mut watch) = self.watch.take() else {
+            return Poll::Pending;
+        };
+        let gone = watch.poll_gone(self.tcp(), cx);
+        self.watch = Some(watch);
+        gone
+    }
+
+    /// Whether the kernel has received a FIN or a reset. Costs one system call.
+    pub(super) fn closed(&self) -> bool {
         match SockRef::from(self.tcp()).peek(&mut [MaybeUninit::uninit()]) {
             Ok(read) => read == 0,
             Err(error) => error.kind() != io::ErrorKind::WouldBlock,
@@ -73,258 +122,96 @@ impl Stream {
     }
 }
 
-/// What `timeouts.connect` ends with.
+/// The error when `timeouts.connect` is exceeded.
 pub(super) fn not_connected(limit: Duration) -> Error {
     Error::new(ErrorKind::ConnectTimeout).with_cause(format!("no connection within {limit:?}"))
 }
 
-/// Opens a connection; says whether it speaks HTTP/2.
+/// Whether the other side caused a connection error, and not a local problem such as missing file descriptors.
+pub(super) fn is_their_doing(error: &Error) -> bool {
+    const TOO_MANY_FILES: [i32; 2] = [23, 24];
+    let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
+    let mut causes = causes.filter_map(|e| e.downcast_ref::<io::Error>());
+    causes.all(|e| {
+        let number = e.raw_os_error();
+        !matches!(
+            e.kind(),
+            io::ErrorKind::AddrNotAvailable
+                | io::ErrorKind::OutOfMemory
+                | io::ErrorKind::PermissionDenied
+        ) && !number.is_some_and(|number| TOO_MANY_FILES.contains(&number))
+    })
+}
+
+/// The addresses of a target, best first. Names that are not resolved in the background are resolved here.
+///
+/// # Errors
+/// The name has no address, or none that is allowed.
+pub(super) async fn addresses(
+    target: &Target,
+    resolver: &dyn Resolve,
+) -> Result<SmallVec<[IpAddr; 2]>, Error> {
+    if let Some((at, or)) = target.addresses() {
+        return Ok([Some(at), or].into_iter().flatten().collect());
+    }
+    let host = target.host();
+    let failed = |e: BoxError| Error::new(ErrorKind::UpstreamConnect).with_cause(e);
+    let mut addresses: SmallVec<[IpAddr; 2]> = match host.parse::<IpAddr>() {
+        Ok(ip) => SmallVec::from_slice(&[ip]),
+        Err(_) => match tokio::time::timeout(PATIENCE, resolver.resolve(host)).await {
+            Ok(found) => {
+                let found = found.map_err(|e| failed(format!("{host}: {e}").into()))?;
+                interleaved(found.addresses.into_iter()).into()
+            }
+            Err(_) => {
+                let late = format!("no address of {host} within {PATIENCE:?}");
+                return Err(Error::new(ErrorKind::ConnectTimeout).with_cause(late));
+            }
+        },
+    };
+    let first = addresses.first().copied();
+    addresses.retain(|ip| may_be_at(target, *ip));
+    match first {
+        Some(ip) if addresses.is_empty() => {
+            let what = match target.is_address() {
+                true => format!("{host} is"),
+                false => format!("{host} is at {ip}, which is"),
+            };
+            let kind = match target.is_public_only() {
+                true => "not a public address",
+                false => "a loopback or link-local address",
+            };
+            let detail = format!("{what} {kind}: it needs a permission");
+            let refused = io::Error::new(io::ErrorKind::PermissionDenied, detail);
+            Err(failed(refused.into()))
+        }
+        _ => Ok(addresses),
+    }
+}
+
+/// Connects to the first address that accepts. Returns whether the connection uses HTTP/2.
 pub(super) async fn connect(
     target: &Target,
+    addresses: SmallVec<[IpAddr; 2]>,
     protocol: Protocol,
     tls: &Tls,
 ) -> Result<(Stream, bool), BoxError> {
-    let tcp = tcp(target).await?;
+    let tcp = race(addresses, target.port()).await?;
     tcp.set_nodelay(true)?;
     let tcp = BatchedStream::new(tcp);
     if !target.https() {
-        return Ok((Stream::Plain(tcp), protocol == Protocol::H2c));
+        return Ok((Stream::new(Io::Plain(tcp))?, protocol == Protocol::H2c));
     }
-    tls.connect(target, protocol, tcp).await
-}
-
-/// The first address that takes a connection; a name that was not resolved in the background is looked up for
-/// each new connection.
-async fn tcp(target: &Target) -> io::Result<TcpStream> {
-    let (host, port) = (target.host(), target.port());
-    let refused = |ip: IpAddr| {
-        let what = match host.parse::<IpAddr>() {
-            Ok(_) => format!("{host} is"),
-            Err(_) => format!("{host} is at {ip}, which is"),
-        };
-        let detail = format!("{what} not a public address: it needs a permission");
-        io::Error::new(io::ErrorKind::PermissionDenied, detail)
-    };
-    if let Some((at, or)) = target.addresses() {
-        return race([Some(at), or].into_iter().flatten(), port).await;
+    #[cfg(feature = "tls")]
+    {
+        let (stream, http2) = tls.connect(target, protocol, tcp).await?;
+        Ok((Stream::new(Io::Tls(Box::new(stream)))?, http2))
     }
-    let mut addresses: Vec<IpAddr> = match host.parse::<IpAddr>() {
-        Ok(ip) => vec![ip],
-        Err(_) => {
-            let found = tokio::net::lookup_host((host, port)).await?;
-            interleaved(found.map(|address| address.ip()))
-        }
-    };
-    let first = addresses.first().copied();
-    if target.is_public_only() {
-        addresses.retain(|ip| is_public(*ip));
-    }
-    match first {
-        Some(ip) if addresses.is_empty() => Err(refused(ip)),
-        _ => race(addresses, port).await,
-    }
-}
-
-#[cfg(feature = "tls")]
-pub(super) use with_tls::Tls;
-
-#[cfg(feature = "tls")]
-mod with_tls {
-    use super::{BatchedStream, BoxError, Protocol, Stream, Target};
-    use crate::upstream::TlsConfig;
-    use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-    use rustls::pki_types::pem::PemObject;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-    use rustls::{
-        ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme, crypto::CryptoProvider,
-    };
-    use std::sync::Arc;
-    use tokio::sync::OnceCell;
-
-    /// TLS towards the endpoints of one service. Without settings it is built at the first use, since reading the
-    /// system's certificates takes milliseconds that a gateway with plain upstreams should not pay, nor a worker.
-    #[derive(Debug, Default)]
-    pub(in crate::upstream) struct Tls {
-        settings: TlsConfig,
-        ready: OnceCell<Ready>,
-    }
-
-    type Ready = Result<Arc<ClientConfig>, String>;
-
-    impl Tls {
-        /// Checks the settings; PEM texts are parsed now so that mistakes show when they are written.
-        pub(in crate::upstream) fn new(settings: TlsConfig) -> Result<Self, BoxError> {
-            let ready = match settings == TlsConfig::default() {
-                true => OnceCell::new(),
-                false => OnceCell::new_with(Some(Ok(Arc::new(build(&settings)?)))),
-            };
-            Ok(Self { settings, ready })
-        }
-
-        /// Whether other settings are these.
-        pub(in crate::upstream) fn same(&self, other: &TlsConfig) -> bool {
-            self.settings == *other
-        }
-
-        async fn config(&self) -> Result<Arc<ClientConfig>, BoxError> {
-            let build = || async {
-                let settings = self.settings.clone();
-                let built = tokio::task::spawn_blocking(move || build(&settings)).await;
-                let built = built.map_err(BoxError::from).flatten();
-                built.map(Arc::new).map_err(|e| e.to_string())
-            };
-            Ok(self.ready.get_or_init(build).await.clone()?)
-        }
-
-        pub(super) async fn connect(
-            &self,
-            target: &Target,
-            protocol: Protocol,
-            tcp: BatchedStream,
-        ) -> Result<(Stream, bool), BoxError> {
-            let mut config = self.config().await?;
-            let protocols: &[&[u8]] = match protocol {
-                Protocol::Auto => &[b"h2", b"http/1.1"],
-                Protocol::Http2 | Protocol::H2c => &[b"h2"],
-                Protocol::Http1 => &[b"http/1.1"],
-            };
-            if config.alpn_protocols.iter().ne(protocols.iter()) {
-                Arc::make_mut(&mut config).alpn_protocols =
-                    protocols.iter().map(|p| p.to_vec()).collect();
-            }
-            let name = self
-                .settings
-                .server_name
-                .as_deref()
-                .unwrap_or(target.host());
-            let name = ServerName::try_from(name.to_owned())?;
-            let stream = tokio_rustls::TlsConnector::from(config)
-                .connect(name, tcp)
-                .await?;
-            let h2 =
-                stream.get_ref().1.alpn_protocol() == Some(b"h2") || (protocol == Protocol::Http2);
-            Ok((Stream::Tls(Box::new(stream)), h2))
-        }
-    }
-
-    fn build(settings: &TlsConfig) -> Result<ClientConfig, BoxError> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let versions: &[&rustls::SupportedProtocolVersion] = match settings.min_version.as_str() {
-            "1.3" => &[&rustls::version::TLS13],
-            _ => &[&rustls::version::TLS13, &rustls::version::TLS12],
-        };
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(versions)?;
-        let builder = if settings.skip_verify {
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(SkipVerify(provider)))
-        } else {
-            let mut roots = RootCertStore::empty();
-            match &settings.ca_cert {
-                Some(pem) => {
-                    for certificate in certificates(pem, "ca_cert")? {
-                        roots.add(certificate)?;
-                    }
-                }
-                None => {
-                    let found = rustls_native_certs::load_native_certs();
-                    roots.add_parsable_certificates(found.certs);
-                }
-            }
-            builder.with_root_certificates(roots)
-        };
-        match (&settings.client_cert, &settings.client_key) {
-            (Some(cert), Some(key)) => {
-                // Not what the parser says: it repeats lines.
-                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
-                    "client_key is no PEM private key: it begins with `-----BEGIN PRIVATE KEY-----`"
-                })?;
-                Ok(builder.with_client_auth_cert(certificates(cert, "client_cert")?, key)?)
-            }
-            (None, None) => Ok(builder.with_no_client_auth()),
-            _ => Err("client_cert and client_key belong together: give both or none".into()),
-        }
-    }
-
-    fn certificates(pem: &str, field: &str) -> Result<Vec<CertificateDer<'static>>, BoxError> {
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-        let found = found.map_err(|e| format!("{field} is no PEM certificate: {e}"))?;
-        if found.is_empty() {
-            return Err(format!("{field} holds no PEM certificate").into());
-        }
-        Ok(found)
-    }
-
-    /// `skip_verify: true`: signatures of the handshake are still checked, the certificate is not.
-    #[derive(Debug)]
-    struct SkipVerify(Arc<CryptoProvider>);
-
-    impl ServerCertVerifier for SkipVerify {
-        fn verify_server_cert(
-            &self,
-            _: &CertificateDer<'_>,
-            _: &[CertificateDer<'_>],
-            _: &ServerName<'_>,
-            _: &[u8],
-            _: UnixTime,
-        ) -> Result<ServerCertVerified, rustls::Error> {
-            Ok(ServerCertVerified::assertion())
-        }
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            cert: &CertificateDer<'_>,
-            dss: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            rustls::crypto::verify_tls12_signature(
-                message,
-                cert,
-                dss,
-                &self.0.signature_verification_algorithms,
-            )
-        }
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            cert: &CertificateDer<'_>,
-            dss: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            rustls::crypto::verify_tls13_signature(
-                message,
-                cert,
-                dss,
-                &self.0.signature_verification_algorithms,
-            )
-        }
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.0.signature_verification_algorithms.supported_schemes()
-        }
-    }
-}
-
-#[cfg(not(feature = "tls"))]
-#[derive(Debug, Default)]
-pub(super) struct Tls;
-
-#[cfg(not(feature = "tls"))]
-impl Tls {
-    pub(super) fn same(&self, _: &super::TlsConfig) -> bool {
-        true
-    }
-    pub(super) fn new(_: super::TlsConfig) -> Result<Self, BoxError> {
-        Ok(Self)
-    }
-    async fn connect(
-        &self,
-        target: &Target,
-        _: Protocol,
-        _: BatchedStream,
-    ) -> Result<(Stream, bool), BoxError> {
-        Err(
-            format!("{target} needs the feature `tls` of dgate-core, which this build leaves out")
-                .into(),
-        )
+    #[cfg(not(feature = "tls"))]
+    {
+        let _ = tls;
+        let lacks = "needs the feature `tls` of dgate-core, which this build leaves out";
+        Err(format!("{target} {lacks}").into())
     }
 }
 
@@ -335,14 +222,17 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if PROBING.get() && this.closed() {
-            return Poll::Ready(Ok(()));
-        }
-        match this {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
+        let read = match &mut this.io {
+            Io::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+            Io::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+        };
+        if read.is_ready() {
+            this.unanswered = 0;
+        } else if let Poll::Ready(error) = this.poll_gone(cx) {
+            return Poll::Ready(Err(error));
         }
+        read
     }
 }
 
@@ -352,10 +242,15 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
+        let this = self.get_mut();
+        this.sends(buf.len());
+        if let Poll::Ready(error) = this.poll_gone(cx) {
+            return Poll::Ready(Err(error));
+        }
+        match &mut this.io {
+            Io::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
+            Io::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
     fn poll_write_vectored(
@@ -363,31 +258,36 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+        let this = self.get_mut();
+        this.sends(bufs.iter().map(|buf| buf.len()).sum());
+        if let Poll::Ready(error) = this.poll_gone(cx) {
+            return Poll::Ready(Err(error));
+        }
+        match &mut this.io {
+            Io::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+            Io::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
         }
     }
     fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(stream) => stream.is_write_vectored(),
+        match &self.io {
+            Io::Plain(stream) => stream.is_write_vectored(),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.is_write_vectored(),
+            Io::Tls(stream) => stream.is_write_vectored(),
         }
     }
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+        match &mut self.get_mut().io {
+            Io::Plain(stream) => Pin::new(stream).poll_flush(cx),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Io::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+        match &mut self.get_mut().io {
+            Io::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            Io::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

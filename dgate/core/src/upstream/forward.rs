@@ -1,40 +1,45 @@
-//! The forwarding rules of [RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6): what of a
-//! message goes on, and what each hop adds.
+//! The forwarding rules of [RFC 9110 §7.6](https://www.rfc-editor.org/rfc/rfc9110#section-7.6): which parts of a
+//! message are forwarded, and which headers each hop adds.
 
-use super::Endpoint;
+use super::advice::HostAdvice;
+use super::owned::is_login;
+use super::{Endpoint, HeaderCase};
 use crate::authenticate::is_of_family;
 use crate::body::{Body, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::layer::rewrite::rewritten;
+use crate::layer::rewrite::{Cut, joined};
+use crate::pipeline::Pipeline;
 use http::header;
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, Version};
 use http_body::Body as _;
 use smallvec::SmallVec;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
-/// How this gateway calls itself in `Via`.
+/// The name of this gateway in `Via` and `CDN-Loop`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Via {
-    name: String,
+    name: HeaderValue,
     h1: HeaderValue,
     h2: HeaderValue,
 }
 
 impl Via {
-    /// A pseudonym of one's own; `None` when it is no token (RFC 9110 §5.6.2).
+    /// A custom pseudonym. `None` if it is not a valid token (RFC 9110 §5.6.2).
     pub fn new(name: &str) -> Option<Self> {
         let token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~:[]".contains(&b);
         if name.is_empty() || !name.bytes().all(token) {
             return None;
         }
         Some(Self {
-            name: name.to_owned(),
+            name: name.parse().ok()?,
             h1: format!("1.1 {name}").parse().ok()?,
             h2: format!("2.0 {name}").parse().ok()?,
         })
@@ -57,6 +62,12 @@ impl Via {
         }
     }
 
+    /// Whether a `CDN-Loop` header (RFC 8586) lists this gateway.
+    fn is_in_cdn_loop(&self, value: &HeaderValue) -> bool {
+        let mut names = options(value).filter_map(|hop| hop.split(|b| *b == b';').next());
+        names.any(|name| name.trim_ascii() == self.name.as_bytes())
+    }
+
     fn names_us(&self, value: &HeaderValue) -> bool {
         let text = value.as_bytes();
         text.split(|b| *b == b',')
@@ -64,25 +75,33 @@ impl Via {
     }
 }
 
-/// What a route and a service say about forwarding.
+/// The forwarding settings of a route and its service.
 #[derive(Clone, Debug)]
 pub(super) struct Rules {
     pub(super) via: Via,
-    pub(super) strip_segments: usize,
+    pub(super) cut: Cut,
+    /// The layers around each attempt.
+    pub(super) layers: Option<Pipeline>,
     pub(super) keep_query: bool,
     pub(super) preserve_host: bool,
     pub(super) hide: bool,
+    pub(super) rewrite_location: bool,
+    pub(super) header_case: HeaderCase,
+    pub(super) host_advice: Arc<HostAdvice>,
 }
 
 /// The headers for an attempt.
 pub(super) enum Headers {
-    /// Those of the head, or a copy.
+    /// The original headers or a copy of them.
     Came(HeaderMap),
-    /// Those of a request that came back because it was not sent.
+    /// The headers as an earlier attempt has sent them.
     Sent(HeaderMap),
+    /// The headers after the layers of the upstream. The rules were applied to them and to the path.
+    Layered(HeaderMap),
 }
 
-/// The request for one attempt; of the head all but the headers are used.
+/// Creates the request for one attempt from `parts`, except for their headers, which are passed separately. Also
+/// returns whether the request has credentials for the connection.
 pub(super) fn request(
     parts: &Parts,
     headers: Headers,
@@ -91,33 +110,39 @@ pub(super) fn request(
     endpoint: &Endpoint,
     rules: &Rules,
     h2: bool,
-) -> Result<Request, Error> {
+) -> Result<(Request, bool), Error> {
     let internal =
         |e: &dyn std::fmt::Display| Error::new(ErrorKind::Internal).with_cause(e.to_string());
-    let path = rewritten(
-        &parts.uri,
-        rules.strip_segments,
-        endpoint.target.base_path(),
-        rules.keep_query,
-    )
-    .map_err(|e| internal(&e))?;
+    let base = endpoint.target.base_path();
+    let sent = ctx.spelling().and_then(|s| s.of(parts.uri.path(), base));
+    let around = (base, endpoint.target.last_slash());
+    let layered = matches!(headers, Headers::Layered(_));
+    let path = match parts.uri.path_and_query() {
+        Some(path) if layered => path.clone(),
+        _ => joined(&parts.uri, sent, &rules.cut, around, rules.keep_query)
+            .map_err(|e| internal(&e))?,
+    };
     let EndToEnd {
         host: client_host,
         mut headers,
         declared,
+        login,
     } = match headers {
         Headers::Came(headers) => end_to_end(parts, headers, ctx, rules, h2)?,
-        Headers::Sent(mut headers) => EndToEnd {
+        Headers::Sent(mut headers) | Headers::Layered(mut headers) => EndToEnd {
             host: headers.remove(header::HOST),
             declared: headers
                 .get_all(header::CONTENT_LENGTH)
                 .iter()
                 .fold(Declared::Nothing, Declared::and),
+            login: [header::AUTHORIZATION, header::PROXY_AUTHORIZATION]
+                .iter()
+                .any(|name| headers.get(name).is_some_and(is_login)),
             headers,
         },
     };
     let host = match client_host {
-        Some(client) if rules.preserve_host => client,
+        Some(client) if rules.preserve_host || layered => client,
         _ => endpoint.host.clone(),
     };
     match body.size_hint().exact() {
@@ -125,19 +150,8 @@ pub(super) fn request(
         Some(length) if declared != Declared::Nothing || length > 0 => {
             drop(headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length)))
         }
-        // A body of unknown length has no other framing than that of the new connection.
-        None => {
-            if declared != Declared::Nothing {
-                headers.remove(header::CONTENT_LENGTH);
-            }
-            // hyper sends no body with GET, HEAD or CONNECT unless it is announced.
-            if !h2 && !body.is_end_stream() {
-                headers.insert(
-                    header::TRANSFER_ENCODING,
-                    HeaderValue::from_static("chunked"),
-                );
-            }
-        }
+        // A body of unknown length is framed by the new connection alone.
+        None if declared != Declared::Nothing => drop(headers.remove(header::CONTENT_LENGTH)),
         _ => {}
     }
     let mut out = Request::new(body);
@@ -150,33 +164,39 @@ pub(super) fn request(
         } else {
             Scheme::HTTP
         });
-        // That of an endpoint was parsed when it was written.
+        // The authority of an endpoint was validated when it was created.
         uri.authority = Some(Authority::try_from(host.as_bytes()).map_err(|e| {
             Error::new(ErrorKind::BadRequest)
-                .with_detail("Host is no host")
+                .with_detail("invalid Host header")
                 .with_cause(e)
         })?);
         *out.version_mut() = Version::HTTP_2;
+        if layered {
+            // Layers see the form of HTTP/1.1, because the version is not known before the connection.
+            headers.remove(header::CONNECTION);
+            headers.remove(header::UPGRADE);
+        }
     } else {
         headers.insert(header::HOST, host);
     }
     *out.uri_mut() = Uri::from_parts(uri).map_err(|e| internal(&e))?;
     *out.headers_mut() = headers;
-    Ok(out)
+    Ok((out, login))
 }
 
 struct EndToEnd {
     headers: HeaderMap,
-    /// The `Host` it came with.
+    /// The original `Host` header.
     host: Option<HeaderValue>,
     declared: Declared,
+    login: bool,
 }
 
-/// What a head says of the length of its body.
+/// The declared length of a request body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Declared {
     Nothing,
-    /// Once, as we would write it ourselves.
+    /// Declared once, in the form that this gateway would write.
     Length(u64),
     Otherwise,
 }
@@ -196,10 +216,10 @@ impl Declared {
     }
 }
 
-/// The end-to-end headers of a request, with `Via`.
+/// The end-to-end headers of a request, with those that this hop adds.
 ///
-/// The few names that do not go on are taken out of a whole map: a clone of it copies the table without hashing
-/// a name again, which is a quarter of the work of building a new one.
+/// The few headers that are not forwarded are removed from a clone of the whole map. A clone copies the table without
+/// hashing names again, which takes a quarter of the time of building a new map.
 fn end_to_end(
     parts: &Parts,
     mut out: HeaderMap,
@@ -213,16 +233,20 @@ fn end_to_end(
     let mut cookies = 0;
     let mut trailers = false;
     let mut declared = Declared::Nothing;
+    let mut login = false;
     let mut drop: SmallVec<[HeaderName; 6]> = SmallVec::new();
     for (name, value) in &out {
         match *name {
             header::HOST => host = Some(value.clone()),
             header::VIA if rules.via.names_us(value) => return Err(ErrorKind::LoopDetected.into()),
-            // `Expect` was answered by our listener.
+            // The listener has already handled `Expect`.
             header::UPGRADE => {
                 drop.push(name.clone());
                 upgrade = Some(value.clone());
             }
+            header::AUTHORIZATION => login |= is_login(value),
+            // This gateway never asks clients for these credentials, so an upstream did.
+            header::PROXY_AUTHORIZATION if is_login(value) => login = true,
             header::EXPECT | header::TRANSFER_ENCODING | header::PROXY_AUTHORIZATION => {
                 drop.push(name.clone())
             }
@@ -237,6 +261,9 @@ fn end_to_end(
             }
             header::COOKIE => cookies += 1,
             header::CONTENT_LENGTH => declared = declared.and(value),
+            _ if *name == CDN_LOOP && rules.via.is_in_cdn_loop(value) => {
+                return Err(ErrorKind::LoopDetected.into());
+            }
             _ if *name == KEEP_ALIVE || *name == PROXY_CONNECTION => drop.push(name.clone()),
             _ => {}
         }
@@ -259,7 +286,14 @@ fn end_to_end(
     if cookies > 1 && !h2 {
         join_cookies(&mut out);
     }
-    out.append(header::VIA, rules.via.value(parts.version).clone());
+    match rules.hide {
+        true => out.append(CDN_LOOP, rules.via.name.clone()),
+        false => out.append(header::VIA, rules.via.value(parts.version).clone()),
+    };
+    match rules.cut.prefix(parts.uri.path()) {
+        "" => {}
+        stripped => add_prefix(&mut out, stripped, ctx),
+    }
     let host = match host {
         Some(host) => Some(host),
         None => parts
@@ -274,10 +308,31 @@ fn end_to_end(
         host,
         headers: out,
         declared,
+        login,
     })
 }
 
-/// RFC 9113 §8.2.3: the crumbs of HTTP/2 become one `Cookie` before HTTP/1.1, and before whoever reads them.
+/// Sets `X-Forwarded-Prefix` to the stripped prefix, after that of a trusted proxy. A value that a hook has set stays.
+fn add_prefix(headers: &mut HeaderMap, stripped: &str, ctx: &Exchange) {
+    let outer = ctx
+        .client()
+        .address
+        .as_ref()
+        .and_then(|a| a.prefix.as_deref());
+    let value = match (headers.get(PREFIX), outer) {
+        (None, _) => HeaderValue::from_str(stripped),
+        (Some(value), Some(outer)) if value == outer => {
+            HeaderValue::try_from([outer.trim_end_matches('/'), stripped].concat())
+        }
+        _ => return,
+    };
+    if let Ok(value) = value {
+        headers.insert(PREFIX, value);
+    }
+}
+
+/// Joins the `Cookie` fields of HTTP/2 into one, as HTTP/1.1 requires (RFC 9113 §8.2.3). Code that reads cookies needs
+/// it too.
 pub fn join_cookies(headers: &mut HeaderMap) {
     let crumbs = headers.get_all(header::COOKIE).iter();
     let crumbs: Vec<_> = crumbs.map(HeaderValue::as_bytes).collect();
@@ -289,14 +344,14 @@ pub fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a request has an upgrade that goes on to the upstream.
+/// Whether a request asks for an upgrade that is forwarded to the upstream.
 pub(super) fn upgrades(parts: &Parts, ctx: &Exchange) -> bool {
     let protocol = parts.headers.get(header::UPGRADE);
     protocol.is_some_and(|protocol| ctx.wants_upgrade() && !hides_http(protocol))
 }
 
-/// Whether an upgrade leads to HTTP again (`h2c`, `HTTP/2.0`, `TLS/1.0`): what follows would pass by routes,
-/// hooks and limits. A client must be content with no upgrade (RFC 9110 §7.8).
+/// Whether an upgrade leads to HTTP again (`h2c`, `HTTP/2.0`, `TLS/1.0`). Its requests would bypass routes, hooks and
+/// limits. Clients must accept that an upgrade is ignored (RFC 9110 §7.8).
 fn hides_http(protocol: &HeaderValue) -> bool {
     options(protocol).any(|p| {
         let name = p.split(|b| *b == b'/').next().unwrap_or(p);
@@ -306,15 +361,16 @@ fn hides_http(protocol: &HeaderValue) -> bool {
     })
 }
 
-fn options(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+/// The items of a comma-separated list.
+pub(super) fn options(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
     value
         .as_bytes()
         .split(|b| *b == b',')
         .map(<[u8]>::trim_ascii)
 }
 
-/// Headers that a `Connection` lists: they are for that connection alone. In a stack of one's own, layers before this
-/// one may have said who asks and from where, which a client cannot take away.
+/// The headers listed in `Connection`, which apply to that connection only. Headers that identify the client are
+/// excluded, because in stacks outside a gateway, earlier layers may have set them, and a client must not remove them.
 fn connection_options(value: &HeaderValue) -> SmallVec<[HeaderName; 2]> {
     let known: [&[u8]; 3] = [b"keep-alive", b"close", b"upgrade"];
     if known[..2].contains(&value.as_bytes()) {
@@ -328,28 +384,34 @@ fn connection_options(value: &HeaderValue) -> SmallVec<[HeaderName; 2]> {
 }
 
 fn tells_who_asks(name: &HeaderName) -> bool {
-    const NAMES: [&str; 8] = [
+    const NAMES: [&str; 10] = [
         "authorization",
+        "cdn-loop",
         "cookie",
         "host",
         "te",
         "traceparent",
         "tracestate",
         "via",
+        "x-real-ip",
         "x-request-id",
     ];
     NAMES.contains(&name.as_str()) || is_of_family(name, &["forwarded", "consumer", "credential"])
 }
 
-/// The response as it goes on: without what belonged to the upstream's connection.
+/// Removes the headers of the upstream's connection from a response. Returns whether it has headers for
+/// [`location`](super::location), so that other responses need no second pass.
 ///
 /// # Errors
-/// A transfer coding other than `chunked`: taking it for the content would give the client garbage.
-pub(super) fn response(res: &mut Response, rules: &Rules) -> Result<(), Error> {
+/// A transfer coding other than `chunked`. Clients would mistake the encoded data for the content.
+pub(super) fn response(res: &mut Response, rules: &Rules) -> Result<bool, Error> {
     let switching = res.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let bodiless = res.status() == StatusCode::NO_CONTENT;
     let version = res.version();
     let headers = res.headers_mut();
     let mut drop: SmallVec<[HeaderName; 4]> = SmallVec::new();
+    let mut lengths = 0;
+    let mut has_urls = false;
     for (name, value) in &*headers {
         match *name {
             header::CONNECTION => {
@@ -369,10 +431,15 @@ pub(super) fn response(res: &mut Response, rules: &Rules) -> Result<(), Error> {
                         .with_cause(format!("transfer coding {value:?}")));
                 }
                 drop.push(name.clone());
-                // Chunks say where a body ends (RFC 9112 §6.3). A length beside them would cut it for the client.
+                // The chunks define the end of the body (RFC 9112 §6.3). A wrong `Content-Length` would truncate it for
+                // the client.
                 drop.push(header::CONTENT_LENGTH);
             }
+            // HTTP/2 clients treat it as an error (RFC 9110 §8.6).
+            header::CONTENT_LENGTH if bodiless => drop.push(name.clone()),
+            header::CONTENT_LENGTH => lengths += 1 + usize::from(value.as_bytes().contains(&b',')),
             header::TE => drop.push(name.clone()),
+            header::LOCATION | header::CONTENT_LOCATION | header::REFRESH => has_urls = true,
             _ if *name == KEEP_ALIVE || *name == PROXY_CONNECTION => drop.push(name.clone()),
             _ => {}
         }
@@ -380,10 +447,23 @@ pub(super) fn response(res: &mut Response, rules: &Rules) -> Result<(), Error> {
     for name in &drop {
         headers.remove(name);
     }
+    if lengths > 1 {
+        say_length_once(headers);
+    }
     if !rules.hide {
         headers.append(header::VIA, rules.via.value(version).clone());
     }
-    // The client's connection has its own version.
+    // The client's connection may have another HTTP version.
     *res.version_mut() = Version::default();
-    Ok(())
+    Ok(has_urls)
+}
+
+/// Forwards a repeated `Content-Length` once (RFC 9110 §8.6). Responses with different values were already rejected.
+#[cold]
+fn say_length_once(headers: &mut HeaderMap) {
+    let length = headers.get(header::CONTENT_LENGTH);
+    let first = length.and_then(|l| l.as_bytes().split(|b| *b == b',').next());
+    if let Some(Ok(first)) = first.map(|l| HeaderValue::from_bytes(l.trim_ascii())) {
+        headers.insert(header::CONTENT_LENGTH, first);
+    }
 }

@@ -1,7 +1,8 @@
-//! What a service has around all attempts: its breaker with a fallback, and the limit of requests under way.
+//! The parts of a service around all attempts: its circuit breaker with a fallback, and the limit of concurrent
+//! requests.
 //!
-//! Outermost the breaker of scope `service`, then `max_inflight`, then the request timeout and everything inside
-//! it. A service with none of them does not come here.
+//! The breaker with scope `service` is outermost, followed by `max_inflight`, the request timeout and the attempts.
+//! Services without these settings skip this module.
 
 use super::{Upstream, watch};
 use crate::body::{Body, BoxError, BoxFuture, Request, Response, hold};
@@ -18,7 +19,7 @@ use http::{HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use std::sync::Arc;
 
-/// The state of a service around its attempts.
+/// The state of a service that applies to all attempts together.
 #[derive(Debug)]
 pub(super) struct Outer {
     breaker: Option<Arc<Breaker>>,
@@ -26,7 +27,7 @@ pub(super) struct Outer {
     answer: Option<Plain>,
 }
 
-/// An answer from memory.
+/// A fixed response.
 #[derive(Clone, Debug)]
 struct Plain {
     status: StatusCode,
@@ -67,7 +68,7 @@ impl Plain {
 }
 
 impl Outer {
-    /// What these settings ask for, with the state of an older one where they are the same.
+    /// Creates the state for these settings. Unchanged parts take over the state of `older`.
     pub(super) fn new(
         breaker: Option<&BreakerConfig>,
         inflight: Option<&MaxInflightConfig>,
@@ -119,14 +120,14 @@ impl Watched for Outer {
 }
 
 impl Upstream {
-    /// The way around [`Upstream::forward`].
+    /// Forwards a request through the breaker and the limit.
     pub(super) fn guarded(
         &self,
         outer: &Arc<Outer>,
         ctx: Exchange,
         req: Request,
     ) -> BoxFuture<Result<Response, BoxError>> {
-        // A module that answers needs nothing of what is here.
+        // A request handler responds without the service, so these limits do not apply.
         if hook::handler(&ctx).is_some() {
             return self.forward(ctx, req);
         }
@@ -168,7 +169,7 @@ impl Upstream {
             }
             None => None,
         };
-        // Tried again, one probe would be several, of a service that may just be coming back.
+        // Not retried: several attempts would be several probes of a service that may just be recovering.
         let result = match permit.as_ref().is_some_and(Permit::is_probe) {
             true => self.trying_once().forward(ctx, req).await,
             false => self.forward(ctx, req).await,
@@ -195,7 +196,7 @@ fn is_open(error: &BoxError) -> bool {
     error.is_some_and(|e| e.kind() == ErrorKind::CircuitOpen)
 }
 
-/// A request kept for another service: its head, and its body while nobody has read from it.
+/// A copy of a request for the fallback service: its head, and its body unless it was read.
 struct Spare {
     parts: Parts,
     body: Option<Lender>,
@@ -212,7 +213,7 @@ impl Spare {
         (spare, Request::from_parts(parts, body))
     }
 
-    /// The request once more; `None` when its body is gone.
+    /// The request for the fallback service. `None` if its body was already read.
     fn request(self) -> Option<Request> {
         let body = match &self.body {
             None => Body::empty(),

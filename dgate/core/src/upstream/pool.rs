@@ -1,59 +1,59 @@
-//! Kept connections of one endpoint, one pool a worker.
+//! Idle connections to an endpoint, with one pool per worker.
 //!
-//! An HTTP/1.1 connection is not a task of its own: whoever uses it polls it, so that request, answer and
-//! upstream connection are one task and an answer costs no wake-up between tasks. A connection at rest is polled by nobody; the
-//! next user or the sweep finds out that it was closed. HTTP/2 connections are tasks, shared by requests.
+//! An HTTP/1.1 connection has no task of its own. The task of the request polls it, so a response needs no wake-up
+//! between tasks. Nothing polls an idle connection. If the upstream closes it, the next request or the sweep notices.
+//! HTTP/2 connections are tasks, because several requests share them.
 
-use super::connect::{Stream, probing};
-use super::gate::Gate;
+use super::http1::H1;
 use super::http2;
-use crate::body::Body;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use super::owned::{self, Owner};
+use crate::exchange::Connection;
 use parking_lot::Mutex;
 use std::cell::Cell;
-use std::future::Future;
-use std::pin::Pin;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicUsize,
+    AtomicBool, AtomicU64, AtomicUsize,
     Ordering::{Relaxed, SeqCst},
 };
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Most that is read of an answer at once. hyper's own 400 KiB saves no system call worth having and, with many
-/// large answers at once, twice the memory and the processor's cache with it.
-pub(super) const READ_BUFFER: usize = 64 * 1024;
-/// Most connections kept at rest, for one endpoint and worker.
-const MAX_IDLE: usize = 256;
-/// An upstream that closes a connection at rest does so after a while: one that was used a moment ago needs no
-/// system call to see whether it still stands.
+/// Maximum number of idle connections per endpoint and worker. The most recently used one is taken first, so the pool
+/// shrinks to the number that were in use at once within [`MAX_REST`].
+const MAX_IDLE: usize = 16_384;
+/// Maximum number of connections per endpoint and worker that are being opened without a request.
+const MAX_SPARE: usize = 1024;
+/// Upstreams close idle connections only after some time, so a connection that was used more recently needs no system
+/// call to check whether it is still open.
 const FRESH: Duration = Duration::from_millis(100);
-/// How long a connection may rest: below the 60 s and more at which origins commonly close.
+/// Maximum idle time. It is shorter than the usual idle timeout of upstreams, which is 60 s or more.
 const MAX_REST: Duration = Duration::from_secs(55);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// How long DGate remembers which HTTP/2 features an endpoint does not support.
+const A_WHILE: Duration = Duration::from_secs(10 * 60);
 
-/// Threads beside the workers that may have pools of their own, with the indexes after those of the workers. A
-/// connection that a thread has opened waits for its runtime, whoever uses it.
+/// Number of threads besides the workers that may have their own pools. Their indexes follow those of the workers. They
+/// need separate pools because a connection depends on the runtime of the thread that opened it, whichever thread uses
+/// it.
 pub const SIDE_THREADS: usize = 4;
 
 static WORKERS: AtomicUsize = AtomicUsize::new(1);
 thread_local! { static WORKER: Cell<usize> = const { Cell::new(0) }; }
 
-/// Says how many workers there will be; before the first upstream is built.
+/// Sets the number of workers. Call it before the first upstream is built.
 pub fn set_workers(count: usize) {
     WORKERS.fetch_max(count.max(1), Relaxed);
 }
 
-/// How many workers there are.
+/// The number of workers.
 pub fn workers() -> usize {
     WORKERS.load(Relaxed)
 }
 
-/// Makes the current thread the worker with this index: what it starts stays on it. Threads that never
-/// call it share index 0.
+/// Makes the current thread the worker with this index, so that its connections stay on it. Threads that never call
+/// this share index 0.
 pub fn enter_worker(index: usize) {
     WORKER.set(index);
 }
@@ -63,52 +63,32 @@ pub fn worker() -> usize {
     WORKER.get()
 }
 
-/// An HTTP/1.1 connection and the handle that sends on it.
-pub(super) struct H1 {
-    pub(super) send: http1::SendRequest<Body>,
-    pub(super) conn: http1::Connection<TokioIo<Stream>, Body>,
-    pub(super) gate: Gate,
-    rested: Instant,
-}
-
-impl H1 {
-    /// HTTP/1.1 over a stream that has just been opened or has just ended an answer; it waits for nothing.
-    pub(super) async fn over(io: TokioIo<Stream>) -> hyper::Result<Box<Self>> {
-        let (send, conn) = http1::Builder::new()
-            .max_buf_size(READ_BUFFER)
-            .handshake(io)
-            .await?;
-        Ok(Box::new(Self {
-            send,
-            conn,
-            gate: Gate::new(),
-            rested: Instant::now(),
-        }))
-    }
-
-    /// Drives the connection; whether it can take a request.
-    pub(super) fn poll_usable(&mut self, cx: &mut Context<'_>) -> bool {
-        let Self {
-            conn, gate, send, ..
-        } = self;
-        gate.poll(cx, |cx| Pin::new(&mut *conn).poll(cx))
-            .is_pending()
-            && send.is_ready()
-    }
-}
-
 /// The pools of one endpoint.
 pub(super) struct Pools {
     workers: Box<[Pool]>,
     sweeping: AtomicBool,
+    made: Instant,
+    /// Until then, the endpoint gets only HTTP/1.1 requests. In milliseconds since `made`.
+    http1_until: AtomicU64,
+    /// Until then, HTTP/2 uploads get their own connections. In the same unit.
+    alone_until: AtomicU64,
 }
 
 #[derive(Default)]
 struct Pool {
-    /// Boxed, since they move into and out of bodies and a `Vec` that shrinks moves them again.
-    #[allow(clippy::vec_box)]
-    h1: Mutex<Vec<Box<H1>>>,
+    h1: Mutex<Http1>,
+    /// Each connection that is being opened without a request holds a clone.
+    spare: Arc<()>,
     http2: Arc<http2::Connections>,
+}
+
+#[derive(Default)]
+struct Http1 {
+    /// Boxed, because connections move into and out of bodies, and a shrinking `Vec` would move them again.
+    #[allow(clippy::vec_box)]
+    idle: Vec<Box<H1>>,
+    /// Requests that are opening a connection, oldest first.
+    waiting: VecDeque<oneshot::Sender<Box<H1>>>,
 }
 
 impl Pools {
@@ -117,43 +97,112 @@ impl Pools {
         Arc::new(Self {
             workers: (0..count).map(|_| Pool::default()).collect(),
             sweeping: AtomicBool::new(false),
+            made: Instant::now(),
+            http1_until: AtomicU64::new(0),
+            alone_until: AtomicU64::new(0),
         })
+    }
+
+    /// Uses only HTTP/1.1 for a while. Not forever, because an upstream may require it only for some paths.
+    pub(super) fn prefer_http1(&self) {
+        self.http1_until.store(self.in_a_while(), Relaxed);
+    }
+
+    /// Records that the endpoint closes HTTP/2 connections after one request. An upload on a shared connection could
+    /// then not be repeated.
+    pub(super) fn prefer_alone(&self) {
+        self.alone_until.store(self.in_a_while(), Relaxed);
+    }
+
+    /// Whether HTTP/2 uploads get their own connections.
+    pub(super) fn prefers_alone(&self, now: Instant) -> bool {
+        self.is_before(&self.alone_until, now)
+    }
+
+    fn in_a_while(&self) -> u64 {
+        (self.made.elapsed() + A_WHILE).as_millis() as u64
+    }
+
+    fn is_before(&self, until: &AtomicU64, now: Instant) -> bool {
+        let until = until.load(Relaxed);
+        until > 0 && (now.saturating_duration_since(self.made).as_millis() as u64) < until
+    }
+
+    /// Whether the endpoint gets only HTTP/1.1 requests.
+    pub(super) fn prefers_http1(&self, now: Instant) -> bool {
+        self.is_before(&self.http1_until, now)
     }
 
     fn mine(&self) -> &Pool {
         self.workers.get(worker()).unwrap_or(&self.workers[0])
     }
 
-    /// The connection that rested last and is still usable. `once` is the time, for a request that cannot be sent
-    /// twice: it makes sure that the upstream has not closed the connection, at the price of a system call.
-    pub(super) async fn take(&self, once: Option<Instant>) -> Option<Box<H1>> {
+    /// Takes the client's own connection, or the most recently used idle one that is still open. Pass the time as
+    /// `once` for a request that cannot be sent twice. A system call then checks that the upstream has not closed the
+    /// connection.
+    pub(super) fn take(
+        self: &Arc<Self>,
+        owner: Option<&Connection>,
+        once: Option<Instant>,
+    ) -> Option<Box<H1>> {
         loop {
-            let mut h1 = self.mine().h1.lock().pop()?;
-            // One that was closed meanwhile gives its request back unsent, so a request that may be sent twice
-            // needs no look before.
-            let rested = |now: Instant| now.saturating_duration_since(h1.rested) > FRESH;
-            let usable = match once.is_some_and(rested) {
-                true => {
-                    std::future::poll_fn(|cx| Poll::Ready(probing(|| h1.poll_usable(cx)))).await
-                }
-                false => h1.send.is_ready(),
+            let owned = owner.and_then(|owner| owned::take(owner, self));
+            let mut h1 = match owned {
+                Some(h1) => h1,
+                None => self.mine().h1.lock().idle.pop()?,
             };
-            if usable {
+            let rested = once.is_some_and(|now| now.saturating_duration_since(h1.rested) > FRESH);
+            if h1.is_usable(rested) {
                 return Some(h1);
             }
         }
     }
 
-    /// Keeps a connection that is ready for another request, from `now` on.
+    /// The next HTTP/1.1 connection that becomes free on this worker, and whether a spare one is being opened for it.
+    pub(super) fn next_free(&self) -> (oneshot::Receiver<Box<H1>>, bool) {
+        let (sender, receiver) = oneshot::channel();
+        let waiting = &mut self.mine().h1.lock().waiting;
+        if waiting.len() == waiting.capacity() {
+            waiting.retain(|other| !other.is_closed());
+        }
+        waiting.push_back(sender);
+        (
+            receiver,
+            Arc::strong_count(&self.mine().spare) > waiting.len(),
+        )
+    }
+
+    /// Counts a connection that is being opened although its request no longer needs it. `None` above the limit.
+    pub(super) fn spare(&self) -> Option<Arc<()>> {
+        let spare = &self.mine().spare;
+        (Arc::strong_count(spare) <= MAX_SPARE).then(|| spare.clone())
+    }
+
+    /// Keeps a connection for another request. It is idle from `now` on.
     pub(super) fn put(self: &Arc<Self>, mut h1: Box<H1>, now: Instant) {
         h1.rested = now;
-        h1.gate.rest();
+        match &h1.owner {
+            Owner::Anyone => {}
+            Owner::Client(owner) => return owned::keep(&owner.clone(), self, h1),
+            Owner::Nobody => return,
+        }
         let mut kept = self.mine().h1.lock();
-        if kept.len() < MAX_IDLE {
-            kept.push(h1);
+        while let Some(waiting) = kept.waiting.pop_front() {
+            match waiting.send(h1) {
+                Ok(()) => return,
+                Err(unused) => h1 = unused,
+            }
+        }
+        if kept.idle.len() < MAX_IDLE {
+            kept.idle.push(h1);
         }
         drop(kept);
         self.sweep_if_none_does();
+    }
+
+    /// Closes the idle connections: after one has timed out, the others are probably dead too.
+    pub(super) fn forget(&self) {
+        drop(std::mem::take(&mut self.mine().h1.lock().idle));
     }
 
     /// The HTTP/2 connections of this worker.
@@ -167,8 +216,8 @@ impl Pools {
         }
     }
 
-    /// Starts the task that closes what rested too long or was closed from the other side. It ends when
-    /// nothing is left, or with the pools.
+    /// Starts the task that closes connections that were idle for too long or were closed by the upstream. It ends when
+    /// no connections are left, or with the pools.
     fn sweep(self: &Arc<Self>) {
         let pools = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -178,16 +227,18 @@ impl Pools {
                 let mut left = 0;
                 for pool in &pools.workers {
                     let mut kept = pool.h1.lock();
-                    let mut cx = Context::from_waker(Waker::noop());
-                    kept.retain_mut(|h1| h1.rested.elapsed() < MAX_REST && h1.poll_usable(&mut cx));
-                    left += kept.len();
+                    kept.idle
+                        .retain_mut(|h1| h1.rested.elapsed() < MAX_REST && h1.is_usable(false));
+                    left += kept.idle.len();
                     drop(kept);
                     left += pool.http2.sweep(MAX_REST);
                 }
                 if left == 0 {
                     pools.sweeping.store(false, SeqCst);
-                    // One that was put after the count saw a sweep under way.
-                    let kept = |pool: &Pool| !pool.h1.lock().is_empty() || !pool.http2.is_empty();
+                    // A connection that was added after the count has seen a running sweep, and did not start another
+                    // one.
+                    let kept =
+                        |pool: &Pool| !pool.h1.lock().idle.is_empty() || !pool.http2.is_empty();
                     if pools.workers.iter().any(kept) {
                         pools.sweep_if_none_does();
                     }

@@ -1,9 +1,31 @@
-//! Which addresses are public: the rest must not be reached on behalf of code that may name any host.
+//! Classifies IP addresses. Code that may request any host must not reach special-purpose addresses.
 
+use crate::target::Target;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Whether an address is reachable from everywhere: none of the special-purpose ones (RFC 6890 and the IANA
-/// registries that it began), nor one that hides such an IPv4 address (mapped, NAT64, 6to4, Teredo).
+/// Whether a target may use this address.
+pub(super) fn may_be_at(target: &Target, ip: IpAddr) -> bool {
+    if target.is_public_only() {
+        return is_public(ip);
+    }
+    !(target.is_elsewhere_only() && is_here(ip))
+}
+
+/// Whether an address reaches only this machine or its link: loopback, link-local (where cloud providers have their
+/// metadata services), and the unspecified address, which leads to loopback.
+fn is_here(ip: IpAddr) -> bool {
+    let here = |ip: Ipv4Addr| ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0;
+    match ip {
+        IpAddr::V4(ip) => here(ip),
+        IpAddr::V6(ip) => match hidden(ip) {
+            Some(ip) => here(ip),
+            None => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
+        },
+    }
+}
+
+/// Whether an address is globally reachable. Excludes special-purpose addresses (RFC 6890 and the IANA registries), and
+/// IPv6 addresses that contain such an IPv4 address (mapped, NAT64, 6to4, Teredo).
 pub(super) fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => v4(ip),
@@ -33,30 +55,60 @@ fn v4(ip: Ipv4Addr) -> bool {
 }
 
 fn v6(ip: Ipv6Addr) -> bool {
-    if let Some(mapped) = ip.to_ipv4_mapped() {
-        return v4(mapped);
+    if let Some(hidden) = hidden(ip) {
+        return v4(hidden);
     }
-    let segments = ip.segments();
-    match segments {
-        // NAT64, RFC 6052
-        [0x64, 0xff9b, 0, 0, 0, 0, high, low] => v4(embedded(high, low)),
-        // 6to4, RFC 3056
-        [0x2002, high, low, ..] => v4(embedded(high, low)),
+    match ip.segments() {
         // Teredo, protocol assignments and documentation
         [0x2001, second, ..] => !(second < 0x200 || second == 0xdb8),
         [0x3fff, second, ..] => second > 0xfff,
-        // Only 2000::/3 is given out as global unicast.
+        // Global unicast addresses are assigned only from 2000::/3.
         [first, ..] => first & 0xe000 == 0x2000,
     }
 }
 
-fn embedded(high: u16, low: u16) -> Ipv4Addr {
-    Ipv4Addr::from((u32::from(high) << 16) | u32::from(low))
+/// The IPv4 address that an IPv6 address contains, if any.
+fn hidden(ip: Ipv6Addr) -> Option<Ipv4Addr> {
+    let embedded = |high: u16, low: u16| Ipv4Addr::from((u32::from(high) << 16) | u32::from(low));
+    match ip.segments() {
+        // NAT64, RFC 6052
+        [0x64, 0xff9b, 0, 0, 0, 0, high, low] => Some(embedded(high, low)),
+        // 6to4, RFC 3056
+        [0x2002, high, low, ..] => Some(embedded(high, low)),
+        _ => ip.to_ipv4_mapped(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_public;
+    use super::{is_public, may_be_at};
+    use crate::target::Target;
+
+    #[test]
+    fn elsewhere_excludes_addresses_of_this_machine() {
+        let any: Target = "http://a.test".parse().unwrap();
+        let elsewhere = any.clone().elsewhere_only();
+        for (ip, here) in [
+            ("127.0.0.1", true),
+            ("127.1.2.3", true),
+            ("0.0.0.0", true),
+            ("169.254.169.254", true),
+            ("::1", true),
+            ("::", true),
+            ("fe80::1", true),
+            ("::ffff:127.0.0.1", true),
+            ("64:ff9b::7f00:1", true),
+            ("10.0.0.1", false),
+            ("fd12::1", false),
+            ("1.1.1.1", false),
+        ] {
+            let ip = ip.parse().unwrap();
+            assert_eq!(may_be_at(&elsewhere, ip), !here, "{ip}");
+            assert!(may_be_at(&any, ip), "{ip}");
+        }
+        assert!(elsewhere.clone().public_only().is_public_only());
+        assert!(any.public_only().elsewhere_only().is_public_only());
+    }
 
     #[test]
     fn only_global_unicast_is_public() {

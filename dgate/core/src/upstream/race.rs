@@ -1,5 +1,5 @@
-//! Happy eyeballs ([RFC 8305](https://www.rfc-editor.org/rfc/rfc8305)): several addresses race for a connection, so
-//! that one family of addresses that leads nowhere costs a moment and not a connect timeout.
+//! Happy Eyeballs ([RFC 8305](https://www.rfc-editor.org/rfc/rfc8305)): connects to several addresses in parallel, so
+//! that an unreachable address family costs a moment and not a whole connect timeout.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// How long the next address waits for those before it (RFC 8305 §5).
+/// The head start of each address (RFC 8305 §5).
 const DELAY: Duration = Duration::from_millis(250);
 
-/// The families in turns, beginning with that of the first address (RFC 8305 §4).
+/// Alternates the address families, starting with that of the first address (RFC 8305 §4).
 pub(super) fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let all: Vec<IpAddr> = addresses.collect();
     let Some(first) = all.first() else {
@@ -25,11 +25,11 @@ pub(super) fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr
     turns.flatten().copied().collect()
 }
 
-/// The first connection that one of the addresses takes. Each begins when those before it have failed, or after a
-/// moment.
+/// Returns the first successful connection. Each address starts when those before it have failed, or after a short
+/// delay.
 ///
 /// # Errors
-/// The last failure, when all have failed.
+/// The last error, if all addresses have failed.
 pub(super) async fn race(
     addresses: impl IntoIterator<Item = IpAddr>,
     port: u16,
@@ -68,7 +68,7 @@ mod tests {
     use std::net::{Ipv4Addr, Ipv6Addr};
 
     #[test]
-    fn families_take_turns() {
+    fn alternates_address_families() {
         let (v4, v6) = (
             |n| IpAddr::from([10, 0, 0, n]),
             |n| IpAddr::from(Ipv6Addr::from(n)),
@@ -79,10 +79,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_refuses_is_followed_by_the_next_at_once() {
+    async fn tries_the_next_address_after_a_refusal() {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let port = listener.local_addr().expect("just bound").port();
-        // 127.0.0.2 is ours too, and nobody listens there.
+        // 127.0.0.2 is also a loopback address, and nothing listens there.
         let refusing = IpAddr::from([127, 0, 0, 2]);
         let good = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let stream = race([refusing, good], port).await.expect("a connection");

@@ -1,88 +1,61 @@
-//! The names of a service, resolved in the background: every A and AAAA record is an endpoint.
+//! Resolves the host names of a service in the background. Every A and AAAA record is an endpoint.
 //!
-//! A task asks again when what it was told expires, within bounds, and swaps the endpoints when the answer is another;
-//! what stays the same keeps its connections and its state. A failed refresh keeps the last good answer. Until the
-//! first answer, each new connection looks the name up.
+//! A task resolves the names again when their records expire (within bounds), or when an endpoint accepts no
+//! connections. If the addresses change, it replaces the endpoints; unchanged ones keep their connections and state. If
+//! a refresh fails, the last addresses stay. Before the first result, each new connection resolves the name itself.
 
 use super::Shared;
 use super::balance::{Balancer, LoadBalancerConfig};
 use super::build::Spec;
 use crate::body::{BoxError, BoxFuture};
 use arc_swap::ArcSwap;
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::LookupIpStrategy;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// The shortest and the longest time that an answer is good for, whatever it says itself.
-const TTL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// After a failure.
-const AGAIN_IN: Duration = Duration::from_secs(2);
-/// For one look-up, the tries at all servers included.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Records of a name that are used.
+/// Lower and upper bound for the lifetime of a DNS response. Docker's DNS server returns 600 s for containers, although
+/// a recreated container may have a new address at any time.
+pub(super) const TTL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The delay after a failure.
+pub(super) const AGAIN_IN: Duration = Duration::from_secs(2);
+/// The time limit for resolving a name, including retries at all DNS servers.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum number of addresses per name.
 const MOST: usize = 256;
 
 /// The addresses of hosts.
 pub(super) type Found = BTreeMap<Box<str>, Vec<IpAddr>>;
 
-/// Who knows the addresses of names, such as a service registry.
+/// Resolves host names, for example with a service registry.
 pub trait Resolve: Send + Sync + 'static {
-    /// The addresses of a host.
+    /// Returns the addresses of a host.
     fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>>;
+
+    /// Called when an address of the host accepts no connections. A resolver with a cache should drop its entry,
+    /// because the host is resolved again. The default does nothing.
+    fn outdated(&self, _host: &str) {}
 }
 
 /// The addresses of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolved {
-    /// Of both families, in any order.
+    /// Addresses of both families, in any order.
     pub addresses: Vec<IpAddr>,
-    /// How long they are good for; taken as at least 1 s and at most 60 s.
+    /// How long the addresses are valid. Limited to between 1 s and 60 s.
     pub ttl: Duration,
 }
 
-/// DNS by the system's configuration, and `/etc/hosts`.
-struct System(LazyLock<Result<TokioResolver, String>>);
-
-impl System {
-    fn shared() -> Arc<dyn Resolve> {
-        static SHARED: LazyLock<Arc<System>> = LazyLock::new(|| {
-            Arc::new(System(LazyLock::new(|| {
-                let mut builder = TokioResolver::builder_tokio().map_err(|e| e.to_string())?;
-                builder.options_mut().ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-                builder.build().map_err(|e| e.to_string())
-            })))
-        });
-        SHARED.clone()
-    }
-}
-
-impl Resolve for System {
-    fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>> {
-        let resolver = self.0.clone();
-        let host = host.to_owned();
-        Box::pin(async move {
-            let answer = resolver?.lookup_ip(host).await?;
-            Ok(Resolved {
-                addresses: answer.iter().collect(),
-                ttl: answer
-                    .valid_until()
-                    .saturating_duration_since(std::time::Instant::now()),
-            })
-        })
-    }
-}
-
-/// What the names of a service stand for.
+/// The resolved names of a service.
 pub(super) struct Following {
     live: ArcSwap<Shared>,
     found: Mutex<Found>,
     task: Mutex<Option<JoinHandle<()>>>,
+    again: Arc<Notify>,
 }
 
 impl Drop for Following {
@@ -101,18 +74,18 @@ impl Following {
     pub(super) fn found(&self) -> Found {
         self.found.lock().clone()
     }
+
+    /// Requests a new resolution soon.
+    pub(super) fn ask_again(&self) {
+        self.again.notify_one();
+    }
 }
 
-/// A service whose names are followed, beginning with `first`. Outside of a tokio runtime they are not: then each
-/// new connection looks its name up.
-pub(super) fn following(
-    spec: Spec,
-    found: Found,
-    first: Shared,
-    resolver: Option<Arc<dyn Resolve>>,
-) -> Arc<Shared> {
+/// Creates a service whose names are resolved in the background, starting with the endpoints `first`. Outside a tokio
+/// runtime, each new connection resolves the name instead.
+pub(super) fn following(spec: Spec, found: Found, first: Shared) -> Arc<Shared> {
     let root = Arc::new(Shared {
-        // Those of `live` count; these are none.
+        // Requests use the endpoints in `live`. These are placeholders.
         endpoints: Vec::new(),
         balancer: Balancer::new(&LoadBalancerConfig::default(), &[], &[]),
         watched: false,
@@ -121,30 +94,36 @@ pub(super) fn following(
         retry: first.retry.clone(),
         protocol: first.protocol,
         tls: first.tls.clone(),
+        root: OnceLock::new(),
+        resolver: first.resolver.clone(),
         names: Some(Following {
             live: ArcSwap::from_pointee(first),
             found: Mutex::new(found),
             task: Mutex::new(None),
+            again: Arc::default(),
         }),
     });
-    if let (Ok(runtime), Some(names)) = (tokio::runtime::Handle::try_current(), &root.names) {
-        let resolver = resolver.unwrap_or_else(System::shared);
-        let task = follow(Arc::downgrade(&root), spec, resolver);
-        *names.task.lock() = Some(runtime.spawn(task));
+    if let Some(names) = &root.names {
+        names.current().root.get_or_init(|| Arc::downgrade(&root));
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let task = follow(Arc::downgrade(&root), spec, names.again.clone());
+            *names.task.lock() = Some(runtime.spawn(task));
+        }
     }
     root
 }
 
-async fn follow(root: Weak<Shared>, spec: Spec, resolver: Arc<dyn Resolve>) {
-    // Said once each time that it begins.
+async fn follow(weak: Weak<Shared>, spec: Spec, again: Arc<Notify>) {
+    // Names that fail at the moment, so that each failure is logged once.
     let mut failing = BTreeSet::new();
     loop {
+        let begun = Instant::now();
         let asked = spec.hosts().map(|host| {
-            let answer = tokio::time::timeout(PATIENCE, resolver.resolve(host));
+            let answer = tokio::time::timeout(PATIENCE, spec.resolver.resolve(host));
             async move { (host, answer.await) }
         });
         let answers = futures_util::future::join_all(asked).await;
-        let Some(root) = root.upgrade() else { return };
+        let Some(root) = weak.upgrade() else { return };
         let Some(names) = &root.names else { return };
         let mut found = names.found();
         let mut next = TTL.1;
@@ -153,12 +132,20 @@ async fn follow(root: Weak<Shared>, spec: Spec, resolver: Arc<dyn Resolve>) {
                 Ok(Ok(answer)) if !answer.addresses.is_empty() => {
                     next = next.min(answer.ttl);
                     found.insert(host.into(), ordered(answer.addresses));
-                    failing.remove(host);
+                    if failing.remove(host) {
+                        let (namespace, upstream) = spec.name_of();
+                        tracing::info!(
+                            namespace,
+                            upstream,
+                            host,
+                            "host name can be resolved again"
+                        );
+                    }
                     continue;
                 }
-                Ok(Ok(_)) => "it has no address".to_owned(),
+                Ok(Ok(_)) => "the name has no address".to_owned(),
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {PATIENCE:?}"),
+                Err(_) => format!("no response within {PATIENCE:?}"),
             };
             next = next.min(AGAIN_IN);
             let kept = found.contains_key(host);
@@ -170,19 +157,23 @@ async fn follow(root: Weak<Shared>, spec: Spec, resolver: Arc<dyn Resolve>) {
                     host,
                     reason,
                     kept,
-                    "a name cannot be resolved"
+                    "host name cannot be resolved"
                 );
             }
         }
         if found != names.found() {
             swap(&root, &spec, found);
         }
+        let next = Instant::now() + next.clamp(TTL.0, TTL.1);
         drop(root);
-        tokio::time::sleep_until(Instant::now() + next.clamp(TTL.0, TTL.1)).await;
+        tokio::select! {
+            () = tokio::time::sleep_until(next) => {}
+            () = again.notified() => tokio::time::sleep_until(begun + TTL.0).await,
+        }
     }
 }
 
-/// The same records in another order are the same.
+/// Sorts addresses, because their order does not matter.
 fn ordered(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort_unstable();
     addresses.dedup();
@@ -190,7 +181,7 @@ fn ordered(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses
 }
 
-fn swap(root: &Shared, spec: &Spec, found: Found) {
+fn swap(root: &Arc<Shared>, spec: &Spec, found: Found) {
     let Some(names) = &root.names else { return };
     let older = names.current();
     match spec.shared(&found, Some(&older), root.retry.clone(), root.outer.clone()) {
@@ -201,11 +192,12 @@ fn swap(root: &Shared, spec: &Spec, found: Found) {
                 namespace,
                 upstream,
                 endpoints,
-                "names of a service have other addresses"
+                "addresses of a service changed"
             );
+            next.root.get_or_init(|| Arc::downgrade(root));
             names.live.store(Arc::new(next));
             *names.found.lock() = found;
         }
-        Err(error) => tracing::warn!(%error, "the addresses of a service cannot be used"),
+        Err(error) => tracing::warn!(%error, "cannot use the new addresses of a service"),
     }
 }

@@ -1,49 +1,54 @@
-//! Upgraded connections (WebSocket and others): bytes both ways until one side is done.
+//! Upgraded connections such as WebSockets: copies bytes in both directions until one side has finished.
 //!
-//! Bytes pass as they are. Of a WebSocket the frame headers from the upstream are followed (RFC 6455 §5.2), only
-//! to know where a frame ends: a gateway that goes away puts its close frame, 1001 "going away", there.
+//! The bytes are not changed. For WebSockets, the frame headers from the upstream are parsed (RFC 6455 §5.2), only to
+//! know where a frame ends. When the gateway shuts down, it inserts its close frame, 1001 "going away", there.
 
 use super::balance::Loaded;
 use super::connect::Stream;
 use crate::batch;
-use bytes::Bytes;
-use hyper::client::conn::http1::Parts;
+use bytes::{Buf, Bytes};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use std::any::Any;
 use std::future::{Future, pending, poll_fn};
+use std::io;
+use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A close frame with status 1001, unmasked as a server sends it.
 const GOING_AWAY: [u8; 4] = [0x88, 0x02, 0x03, 0xe9];
-/// How long the other side gets to answer a close frame.
+/// How long the other side may take to respond to a close frame.
 const CLOSING: Duration = Duration::from_secs(1);
-/// How long one direction may go on when the other has ended: a peer that vanished must not hold two sockets.
+/// How long one direction may continue after the other has ended, because a peer that disappeared must not hold two
+/// sockets.
 const HALF_CLOSED: Duration = Duration::from_secs(60);
-const BUFFER: usize = 8 * 1024;
-/// An upstream that does not answer for a minute and a half is gone. The client's side has the same from its listener.
+/// Maximum size of a read, which is that of a TLS record.
+const BUFFER: usize = 16 * 1024;
+/// An upstream that does not respond for a minute and a half has gone. The listener sets the same options for the
+/// client's side.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// What ends tunnels from outside, put into the exchange's `vars` by a server that drains.
+/// Ends tunnels on shutdown. A server sets it in the `vars` of the exchange.
 #[derive(Clone)]
 pub struct TunnelGuard(Arc<dyn Fn() -> Begun + Send + Sync>);
 
-/// For one tunnel: a token that it keeps until it has ended, and the future that tells it to end.
+/// For one tunnel: a token that it holds until it has ended, and a future that completes when it must end.
 type Begun = (
     Box<dyn Any + Send>,
     Pin<Box<dyn Future<Output = ()> + Send>>,
 );
 
 impl TunnelGuard {
-    /// A guard from a function that is called for each tunnel, and gives a token that the tunnel keeps until it
-    /// has ended, and a future that completes when it must end.
+    /// Creates a guard from a function that is called for each tunnel. The function returns a token that the tunnel
+    /// holds until it has ended, and a future that completes when it must end.
     pub fn new<T, F>(begin: impl Fn() -> (T, F) + Send + Sync + 'static) -> Self
     where
         T: Any + Send,
@@ -56,19 +61,23 @@ impl TunnelGuard {
     }
 }
 
-/// Joins the client's side, once our 101 has been written, with the upstream's. The task ends with either
-/// connection, or with the guard; as long as it lives it is load of the upstream.
+/// Connects the client's side with the upstream after the 101 response was written. The task ends with either
+/// connection or through the guard. Until then, it counts as load of the upstream.
 pub(super) fn tunnel(
     client: OnUpgrade,
-    upstream: Parts<TokioIo<Stream>>,
+    (upstream_io, early): (Stream, Bytes),
     websocket: bool,
     guard: Option<TunnelGuard>,
     load: Option<Loaded>,
 ) {
-    let upstream_io = upstream.io.into_inner();
-    // Between two that say nothing to each other, a peer that vanished would be noticed by nobody.
+    // An upstream that reads slowly is still there. Only an upstream that acknowledges nothing has gone.
+    let upstream_io = match upstream_io.shared() {
+        Ok(io) => io,
+        Err(error) => return tracing::debug!(%error, "cannot set up the tunnel to the upstream"),
+    };
+    // If both sides are silent, only keep-alive probes detect a peer that disappeared.
     if let Err(error) = SockRef::from(upstream_io.tcp()).set_tcp_keepalive(&KEEP_ALIVE) {
-        tracing::debug!(%error, "no keep-alive for a tunnel");
+        tracing::debug!(%error, "cannot set TCP keep-alive for a tunnel");
     }
     let (token, ended) = guard.map_or_else(
         || {
@@ -86,12 +95,12 @@ pub(super) fn tunnel(
                 let mut tunnel = pin!(join(
                     TokioIo::new(client),
                     upstream_io,
-                    upstream.read_buf,
+                    early,
                     websocket,
                     ended,
                 ));
-                // Each side waits until what it has written has left: when the other direction has ended, nobody
-                // else would send what finds no room at once.
+                // Each side flushes its writes completely, because after the other direction has ended, nothing else
+                // would send the rest.
                 poll_fn(|cx| batch::strictly(|| tunnel.as_mut().poll(cx))).await
             }
             Err(error) => tracing::debug!(%error, "the client went away before its upgrade"),
@@ -99,71 +108,152 @@ pub(super) fn tunnel(
     });
 }
 
-async fn join<C, U>(
-    client: C,
-    upstream: U,
+fn join<C, U>(
+    mut client: C,
+    mut upstream: U,
     early: Bytes,
     websocket: bool,
-    mut ended: Pin<Box<dyn Future<Output = ()> + Send>>,
-) where
-    C: AsyncRead + AsyncWrite,
-    U: AsyncRead + AsyncWrite,
+    ended: Pin<Box<dyn Future<Output = ()> + Send>>,
+) -> impl Future<Output = ()>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+    U: AsyncRead + AsyncWrite + Unpin,
 {
-    let (mut from_client, mut to_client) = tokio::io::split(client);
-    let (mut from_upstream, mut to_upstream) = tokio::io::split(upstream);
-    let up = async {
-        let _ = tokio::io::copy(&mut from_client, &mut to_upstream).await;
-        let _ = to_upstream.shutdown().await;
-    };
-    // Whether it ended because of the guard.
-    let down = async {
-        let mut frames = Frames::default();
-        let mut ending = false;
-        let mut buffer = vec![0; BUFFER];
-        frames.follow(&early);
-        if to_client.write_all(&early).await.is_err() || to_client.flush().await.is_err() {
+    let (mut up, mut down) = (Direction::default(), Direction::default());
+    let mut frames = Frames::default();
+    frames.follow(&early);
+    down.unsent = early;
+    // `None` after the guard has asked for the end.
+    let mut ended = Some(ended);
+    let mut patience = HALF_CLOSED;
+    let mut deadline = None;
+    poll_fn(move |cx| {
+        if ended
+            .as_mut()
+            .is_some_and(|end| end.as_mut().poll(cx).is_ready())
+        {
+            ended = None;
+        }
+        // The directions take turns, so that a busy one does not hold up the other.
+        let mut moved = true;
+        while moved {
+            moved = up.send(&mut upstream, cx) && up.pass(&mut client, &mut upstream, cx, |_| ());
+            if !down.send(&mut client, cx) {
+                continue;
+            }
+            if ended.is_none() && (!websocket || frames.between()) {
+                if websocket {
+                    down.unsent = Bytes::from_static(&GOING_AWAY);
+                }
+                down.stage = Stage::Closing;
+                patience = CLOSING;
+                moved = true;
+            } else {
+                moved |= down.pass(&mut upstream, &mut client, cx, |read| frames.follow(read));
+            }
+        }
+        let limit = match (up.stage, down.stage) {
+            (Stage::Closed, Stage::Closed) => return Poll::Ready(()),
+            (_, Stage::Closed) => patience,
+            (Stage::Closed, _) => HALF_CLOSED,
+            _ => return Poll::Pending,
+        };
+        let deadline = deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
+        // A busy direction uses up the budget of the task, and the timer would then never be ready.
+        pin!(tokio::task::unconstrained(deadline)).poll(cx)
+    })
+}
+
+/// One direction of a tunnel. Bytes pass through the stack of the thread, so a silent tunnel has no buffer.
+#[derive(Default)]
+struct Direction {
+    /// What the receiver had no room for. Nothing is read until it is sent.
+    unsent: Bytes,
+    unflushed: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Stage {
+    #[default]
+    Open,
+    Closing,
+    Closed,
+}
+
+impl Direction {
+    /// Sends what waits, and then the end if it is due. Returns whether the next bytes can be read.
+    fn send(&mut self, to: &mut (impl AsyncWrite + Unpin), cx: &mut Context<'_>) -> bool {
+        if self.stage == Stage::Closed {
             return false;
         }
-        while !(ending && (!websocket || frames.between())) {
-            tokio::select! {
-                biased;
-                () = &mut ended, if !ending => ending = true,
-                read = from_upstream.read(&mut buffer) => match read {
-                    Ok(n) if n > 0 => {
-                        frames.follow(&buffer[..n]);
-                        if to_client.write_all(&buffer[..n]).await.is_err()
-                            || to_client.flush().await.is_err()
-                        {
-                            return false;
-                        }
-                    }
-                    _ => {
-                        let _ = to_client.shutdown().await;
-                        return false;
-                    }
-                },
+        match self.poll_flush(to, cx) {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(())) => {}
+            Poll::Ready(Err(_)) => {
+                *self = Self {
+                    stage: Stage::Closing,
+                    ..Self::default()
+                }
             }
         }
-        if websocket {
-            let _ = to_client.write_all(&GOING_AWAY).await;
+        if self.stage == Stage::Closing && Pin::new(to).poll_shutdown(cx).is_ready() {
+            self.stage = Stage::Closed;
         }
-        let _ = to_client.shutdown().await;
+        self.stage == Stage::Open
+    }
+
+    fn poll_flush(
+        &mut self,
+        to: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while !self.unsent.is_empty() {
+            self.unflushed = true;
+            match ready!(Pin::new(&mut *to).poll_write(cx, &self.unsent))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.unsent.advance(written),
+            }
+        }
+        // An empty slice would keep its buffer.
+        self.unsent = Bytes::new();
+        if self.unflushed {
+            ready!(Pin::new(to).poll_flush(cx))?;
+            self.unflushed = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads once, shows the bytes to `inspect`, and writes them. Returns `false` if the sender is silent.
+    fn pass(
+        &mut self,
+        from: &mut (impl AsyncRead + Unpin),
+        to: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+        inspect: impl FnOnce(&[u8]),
+    ) -> bool {
+        let mut room = [const { MaybeUninit::<u8>::uninit() }; BUFFER];
+        let mut buffer = ReadBuf::uninit(&mut room);
+        let Poll::Ready(result) = Pin::new(from).poll_read(cx, &mut buffer) else {
+            return false;
+        };
+        let read = buffer.filled();
+        if result.is_err() || read.is_empty() {
+            self.stage = Stage::Closing;
+            return true;
+        }
+        inspect(read);
+        self.unflushed = true;
+        match Pin::new(to).poll_write(cx, read) {
+            Poll::Ready(Ok(written)) => self.unsent = Bytes::copy_from_slice(&read[written..]),
+            Poll::Pending => self.unsent = Bytes::copy_from_slice(read),
+            Poll::Ready(Err(_)) => self.stage = Stage::Closing,
+        }
         true
-    };
-    let (mut up, mut down) = (pin!(up), pin!(down));
-    tokio::select! {
-        ended = &mut down => {
-            if ended {
-                let _ = tokio::time::timeout(CLOSING, up).await;
-            } else {
-                let _ = tokio::time::timeout(HALF_CLOSED, up).await;
-            }
-        }
-        () = &mut up => drop(tokio::time::timeout(HALF_CLOSED, down).await),
     }
 }
 
-/// Where in its frames a WebSocket stream is.
+/// The position within the frames of a WebSocket stream.
 #[derive(Default)]
 struct Frames {
     head: [u8; 14],
@@ -172,7 +262,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// Whether the next byte begins a frame.
+    /// Whether the next byte starts a frame.
     fn between(&self) -> bool {
         self.have == 0 && self.payload == 0
     }
@@ -195,7 +285,7 @@ impl Frames {
         }
     }
 
-    /// The length of the payload, once the head is whole.
+    /// The length of the payload, after the whole frame header was read.
     fn length(&self) -> Option<u64> {
         let second = *self.head.get(1).filter(|_| self.have >= 2)?;
         let extended = match second & 0x7f {
@@ -221,9 +311,10 @@ impl Frames {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[test]
-    fn frames_are_followed_whatever_the_pieces() {
+    fn follows_frames_in_any_chunks() {
         let mut stream = vec![0x81, 5];
         stream.extend(b"hello");
         stream.extend([0x82, 126, 1, 0]);
@@ -248,7 +339,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tunnel_that_must_end_closes_between_two_frames() {
+    async fn a_slow_receiver_gets_all_bytes_and_can_respond_after_their_end() {
+        let (mut client, gateway_client) = tokio::io::duplex(4 * BUFFER);
+        let (gateway_upstream, mut upstream) = tokio::io::duplex(100);
+        let early = Bytes::from_static(b"early ");
+        let joined = tokio::spawn(join(
+            gateway_client,
+            gateway_upstream,
+            early,
+            false,
+            Box::pin(pending()),
+        ));
+        let sent: Vec<u8> = (0..=250).cycle().take(3 * BUFFER).collect();
+        client.write_all(&sent).await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut received = Vec::new();
+        upstream.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, sent);
+        upstream.write_all(b"late").await.unwrap();
+        drop(upstream);
+        received.clear();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"early late");
+        joined.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn shutdown_closes_tunnels_between_frames() {
         let (mut client, gateway_client) = tokio::io::duplex(1024);
         let (gateway_upstream, mut upstream) = tokio::io::duplex(1024);
         let (end, ended) = tokio::sync::oneshot::channel::<()>();

@@ -1,8 +1,8 @@
-//! The body of a request, as time limits see it.
+//! Tracks the progress of a request body for timeouts.
 //!
-//! A limit is there for an upstream that does not answer. While the body still arrives nobody can answer, so each of
-//! its pieces begins the time anew; and when time is up and the next piece is the client's to send, the client is to
-//! blame: no breaker opens and no endpoint is ejected because somebody stopped in the middle of an upload.
+//! Timeouts are meant for upstreams that do not respond. An upstream cannot respond while the body still arrives, so
+//! each frame restarts the time. If the time is over while the client's next frame is missing, the error belongs to the
+//! client. An interrupted upload therefore opens no circuit and ejects no endpoint.
 
 use super::within::Patience;
 use crate::body::Body;
@@ -21,19 +21,19 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What is known of a body on its way. Absent for a request without one, which pays nothing.
+/// The state of a request body that is being sent. `None` for requests without a body, which cost nothing.
 pub(super) struct Upload(Option<Arc<State>>);
 
 struct State {
     begun: Instant,
-    /// When the last piece was taken, in microseconds since then.
+    /// The time at which the last frame was taken, in microseconds after the start.
     moved: AtomicU64,
-    /// Somebody waits for a piece that has not arrived.
+    /// Whether the upstream waits for a frame that has not arrived.
     awaited: AtomicBool,
 }
 
 impl Upload {
-    /// Watches a body from now on.
+    /// Starts to track a body.
     pub(super) fn of(body: &mut Body) -> Self {
         if body.is_end_stream() {
             return Self(None);
@@ -60,7 +60,7 @@ impl Patience for &Upload {
         match moved.checked_add(limit) {
             Some(later) if later > deadline => Ok(later),
             _ if state.awaited.load(Relaxed) => Err(Error::new(ErrorKind::RequestTimeout)
-                .with_cause(format!("no more of the request body within {limit:?}"))),
+                .with_cause(format!("no data of the request body for {limit:?}"))),
             _ => Err(timeout::passed(limit)),
         }
     }

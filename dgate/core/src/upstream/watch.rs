@@ -1,7 +1,7 @@
-//! What is kept of an endpoint beyond its connections, when its service asks for it: breaker, health, load.
+//! The optional state of an endpoint besides its connections: circuit breaker, health and load.
 //!
-//! An attempt at such an endpoint is a [`Visit`]: it begins with the breaker's permit and ends with a result, or
-//! without one when the client broke off.
+//! An attempt at such an endpoint is a [`Visit`]. It begins with a permit of the breaker and ends with a result, or
+//! without one if the client disconnected.
 
 use super::Endpoint;
 use super::balance::{Load, Loaded};
@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a service wants to know of its endpoints.
+/// The settings for which endpoints need state.
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
-    /// Of scope `endpoint`.
+    /// Only with scope `endpoint`.
     pub(super) breaker: Option<BreakerConfig>,
     pub(super) health: Option<HealthConfig>,
     pub(super) load: bool,
@@ -32,7 +32,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// What the service wishes, with what is the same as in an older one; `None` when it wishes for nothing.
+    /// Creates the state, and takes over unchanged parts of an older one. `None` if no setting needs it.
     pub(super) fn new(
         wishes: &Wishes,
         older: Option<&Self>,
@@ -66,18 +66,18 @@ impl Watch {
         Some(watch)
     }
 
-    /// Whether health checks let it take requests.
+    /// Whether health checks allow requests.
     pub(super) fn fit(&self) -> bool {
         self.health.as_ref().is_none_or(|health| health.fit())
     }
 
-    /// Whether its breaker would let a request through now.
+    /// Whether the circuit breaker would let a request through now.
     pub(super) fn admits(&self) -> bool {
         self.breaker.as_ref().is_none_or(|breaker| breaker.admits())
     }
 }
 
-/// A breaker under names, if there are any.
+/// A breaker, with names for logs and statistics if there are any.
 pub(super) fn breaker(config: BreakerConfig, names: Option<Names>) -> Breaker {
     match names {
         Some(names) => Breaker::named(config, names),
@@ -96,7 +96,7 @@ impl Watched for Watch {
     }
 }
 
-/// One attempt at a watched endpoint.
+/// An attempt at an endpoint with state.
 pub(super) struct Visit {
     watch: Arc<Watch>,
     permit: Option<Permit>,
@@ -105,7 +105,7 @@ pub(super) struct Visit {
 }
 
 impl Visit {
-    /// Begins one, or says in how long the endpoint's breaker may let it through.
+    /// Starts an attempt, or returns the time until the endpoint's breaker may let it through.
     pub(super) fn begin(watch: &Arc<Watch>) -> Result<Self, Duration> {
         let permit = watch.breaker.as_ref().map(Breaker::enter).transpose()?;
         if let Some(health) = &watch.health {
@@ -119,7 +119,7 @@ impl Visit {
         })
     }
 
-    /// Ends it with what came of it. Gives back what counts the request until its answer has been sent.
+    /// Ends the attempt with its result. Returns the load guard, which counts the request until its response was sent.
     pub(super) fn end(
         self,
         result: Result<StatusCode, &Error>,
@@ -139,7 +139,7 @@ impl Visit {
         }
         if let Some(health) = &self.watch.health
             && failed
-            && health.failed()
+            && health.failed(result.is_ok())
         {
             let watches = siblings.iter().filter_map(|e| e.watch.as_ref());
             health.eject(watches.filter_map(|w| w.health.as_deref()));

@@ -1,4 +1,4 @@
-//! A time limit around work, for futures that are large and made for every request.
+//! Time limits for futures that are large and created for every request.
 
 use crate::error::Error;
 use std::future::Future;
@@ -7,9 +7,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// What it means that time is up.
+/// Decides what happens when the time is over.
 pub(super) trait Patience {
-    /// The error, or a later deadline, because something has moved since that one was set.
+    /// Returns the error, or a later deadline if there was progress in the meantime.
     fn end(&self, limit: Duration, deadline: Instant) -> Result<Instant, Error>;
 }
 
@@ -19,9 +19,9 @@ impl Patience for fn(Duration) -> Error {
     }
 }
 
-/// A future with or without a limit, which counts from its first poll. A named type, because an `async fn` would
-/// hold its argument twice: the futures below this one are large, and they are moved into their box for every
-/// request. For the same reason the timer has a box of its own.
+/// Adds an optional time limit to a future, starting with its first poll. This is a named type, because an `async fn`
+/// would store its argument twice. The inner futures are large, and they are moved into a box for every request. For
+/// the same reason, the timer is in a separate box.
 pub(super) fn within<F>(
     limit: Option<Duration>,
     work: F,
@@ -30,7 +30,7 @@ pub(super) fn within<F>(
     within_from(None, limit, work, passed)
 }
 
-/// The same for one who has just looked at the clock, or who has more to say when time is up.
+/// Like [`within`], for callers that have just read the clock or that decide what happens when the time is over.
 pub(super) fn within_from<F, P>(
     begun: Option<Instant>,
     limit: Option<Duration>,
@@ -72,7 +72,7 @@ impl<F: Future<Output = Result<T, Error>>, T, P: Patience> Future for Within<F, 
             let begun = this.begun.unwrap_or_else(Instant::now);
             Box::pin(match begun.checked_add(limit) {
                 Some(deadline) => sleep_until(deadline),
-                // Longer than anyone can wait.
+                // The limit exceeds the range of an instant.
                 None => tokio::time::sleep(limit),
             })
         });

@@ -1,34 +1,26 @@
-//! JSON Web Tokens. The configuration names the one algorithm, so that a token cannot choose `none`, nor
-//! have a public key taken for a shared secret (RFC 8725 section 3.1).
+//! Authentication by JSON Web Token. The configuration sets the algorithm, so a token cannot select `none`, and a public key
+//! is never used as a shared secret (RFC 8725 §3.1).
 
-use super::jwks::Jwks;
 use super::{Denied, credential};
 use crate::config::{Diagnostic, Jwt, JwtAlgorithm, Span};
+use dgate_core::jwt::{Algorithm, Issuer, Key, Refresh, Refused, Rules};
+use dgate_core::units;
 use http::HeaderMap;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation, decode, decode_header};
-use serde::Deserialize;
+use serde_json::Value;
+use std::time::Duration;
 
-/// How far the clocks of who signs and who checks may be apart, in seconds.
-const LEEWAY: u64 = 30;
-/// A `sub` is stored with each revision.
+/// The tolerated difference between the clocks of the issuer and the gateway.
+const LEEWAY: units::Duration = units::Duration::from_secs(30);
+/// A key that the issuer has removed is rejected after 10 minutes at most.
+const REFRESH: Refresh = Refresh {
+    age: Duration::from_secs(300),
+    apart: Duration::from_secs(10),
+};
+/// Maximum length of a name, because each revision stores its author.
 const MAX_NAME: usize = 256;
 
-/// What makes a token good.
-pub(in crate::admin) struct Tokens {
-    validation: Validation,
-    keys: Source,
-}
-
-enum Source {
-    One(Box<DecodingKey>),
-    Set(Box<Jwks>),
-}
-
-#[derive(Deserialize)]
-struct Claims {
-    #[serde(default)]
-    sub: Option<String>,
-}
+/// The accepted tokens.
+pub(in crate::admin) struct Tokens(Issuer);
 
 impl Tokens {
     pub(super) fn new(config: &Jwt) -> Result<Self, Diagnostic> {
@@ -36,82 +28,54 @@ impl Tokens {
             Diagnostic::new(format!("/admin/auth/{field}"), Span::NONE, detail)
         };
         let algorithm = named(config.algorithm);
-        let mut validation = Validation::new(algorithm);
-        validation.leeway = LEEWAY;
-        validation.validate_nbf = true;
-        let mut required = vec!["exp"];
-        match &config.audience {
-            Some(audience) => {
-                validation.set_audience(&[audience]);
-                required.push("aud");
-            }
-            None => validation.validate_aud = false,
-        }
+        let mut rules = Rules::new(LEEWAY).audiences(config.audience.clone());
         if let Some(issuer) = &config.issuer {
-            validation.set_issuer(&[issuer]);
-            required.push("iss");
+            rules = rules.issuer(issuer);
         }
-        validation.set_required_spec_claims(&required);
-        let keys = match (&config.secret, &config.public_key, &config.jwks_url) {
-            (Some(secret), ..) => Source::One(Box::new(DecodingKey::from_secret(
-                secret.reveal().as_bytes(),
-            ))),
+        let issuer = match (&config.secret, &config.public_key, &config.jwks_url) {
+            (Some(secret), ..) => {
+                let key = Key::secret(algorithm, secret.reveal().as_bytes());
+                let key = key.map_err(|_| wrong("secret", "the algorithm needs a public key"))?;
+                Issuer::with_key(rules, key)
+            }
             (_, Some(pem), _) => {
-                let pem = pem.as_bytes();
-                let (key, kind) = match algorithm.family() {
-                    AlgorithmFamily::Ec => (DecodingKey::from_ec_pem(pem), "an EC"),
-                    AlgorithmFamily::Ed => (DecodingKey::from_ed_pem(pem), "an Ed25519"),
-                    _ => (DecodingKey::from_rsa_pem(pem), "an RSA"),
+                let kind = match algorithm {
+                    Algorithm::ES256 | Algorithm::ES384 => "an EC",
+                    Algorithm::EdDSA => "an Ed25519",
+                    _ => "an RSA",
                 };
                 let detail = format!("not the PEM of {kind} public key, which the algorithm needs");
-                Source::One(Box::new(key.map_err(|_| wrong("public_key", &detail))?))
+                let key = Key::pem(algorithm, pem).map_err(|_| wrong("public_key", &detail))?;
+                Issuer::with_key(rules, key)
             }
-            (_, _, Some(url)) => {
-                let jwks = Jwks::new(url, algorithm);
-                Source::Set(Box::new(jwks.map_err(|detail| wrong("jwks_url", &detail))?))
+            (_, _, Some(url)) => Issuer::with_key_set(rules, url, vec![algorithm], REFRESH)
+                .map_err(|detail| wrong("jwks_url", &detail))?,
+            (None, None, None) => {
+                return Err(wrong(
+                    "",
+                    "missing key: set `secret`, `public_key` or `jwks_url`",
+                ));
             }
-            (None, None, None) => return Err(wrong("", "no key to check tokens with")),
         };
-        Ok(Self { validation, keys })
+        Ok(Self(issuer))
     }
 
     pub(super) async fn check(&self, headers: &HeaderMap) -> Result<String, Denied> {
         let token =
             credential(headers, "bearer").ok_or(Denied::Unauthenticated("no credential"))?;
-        let header =
-            decode_header(token).map_err(|_| Denied::Unauthenticated("malformed token"))?;
-        // Extensions that must be understood (RFC 7515 section 4.1.11): none is here, and an empty list is an error.
-        if header.crit.is_some() {
-            return Err(Denied::Unauthenticated("unknown critical header"));
-        }
-        let checked = match &self.keys {
-            Source::One(key) => decode::<Claims>(token, key, &self.validation),
-            Source::Set(set) => {
-                // Before a key is looked for: a token of another algorithm fetches nothing.
-                if !self.validation.algorithms.contains(&header.alg) {
-                    return Err(Denied::Unauthenticated("wrong algorithm"));
-                }
-                let key = set.key(header.kid.as_deref()).await?;
-                decode::<Claims>(token, &key, &self.validation)
+        let claims = self.0.verify(token.as_bytes()).await;
+        let claims = claims.map_err(|refused| match refused {
+            Refused::Rejected(why) => Denied::Unauthenticated(why.text()),
+            Refused::Unavailable => {
+                Denied::Unavailable("the keys behind admin.auth.jwks_url cannot be fetched")
             }
+        })?;
+        // The issuer decides who may use the Admin API, so a token without a name is valid too.
+        let mut name = match claims.get("sub") {
+            Some(Value::String(name)) if !name.is_empty() => name.clone(),
+            None | Some(Value::Null | Value::String(_)) => "jwt".to_owned(),
+            Some(_) => return Err(Denied::Unauthenticated("the claim `sub` is not a string")),
         };
-        use jsonwebtoken::errors::ErrorKind;
-        let reason = |error: jsonwebtoken::errors::Error| match error.kind() {
-            ErrorKind::ExpiredSignature => "expired token",
-            ErrorKind::ImmatureSignature => "token of the future",
-            ErrorKind::InvalidSignature => "wrong signature",
-            ErrorKind::InvalidAlgorithm => "wrong algorithm",
-            ErrorKind::InvalidAudience => "wrong audience",
-            ErrorKind::InvalidIssuer => "wrong issuer",
-            ErrorKind::MissingRequiredClaim(_) => "missing claim",
-            _ => "malformed token",
-        };
-        let claims = checked
-            .map_err(|e| Denied::Unauthenticated(reason(e)))?
-            .claims;
-        // Who may call is the issuer's to say; a token that names nobody is `jwt`.
-        let name = claims.sub.filter(|sub| !sub.is_empty());
-        let mut name = name.unwrap_or_else(|| "jwt".to_owned());
         name.retain(|c| !c.is_control());
         name.truncate(name.floor_char_boundary(MAX_NAME));
         Ok(name)

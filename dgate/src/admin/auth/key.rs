@@ -1,5 +1,5 @@
-//! Keys, in `X-DGate-Key` or as bearer tokens. Their digests are compared, all of them each time and in
-//! constant time: how long it takes says neither which key was nearly right nor by how much.
+//! Authentication by key, in `X-DGate-Key` or as a bearer token. A key is compared with all configured keys in constant
+//! time, so the duration reveals nothing about them.
 
 use super::{Denied, credential};
 use crate::config::{AdminKey, Diagnostic, Span};
@@ -7,15 +7,15 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use http::HeaderMap;
 
-/// Fewer characters could be guessed.
+/// Shorter keys could be guessed.
 const MIN_LENGTH: usize = 16;
 
-/// The keys, as digests.
+/// The names and digests of the keys.
 pub(in crate::admin) struct Keys(Vec<(String, Digest)>);
 
 impl Keys {
     pub(super) fn new(keys: &[AdminKey]) -> Result<Self, Vec<Diagnostic>> {
-        // A program may bring keys that no schema has seen.
+        // The schema does not check keys that a program sets.
         let short = keys.iter().enumerate().filter_map(|(at, key)| {
             let pointer = format!("/admin/auth/keys/{at}/key");
             let detail = format!("a key has at least {MIN_LENGTH} characters");

@@ -1,11 +1,10 @@
-//! Who may use the Admin API: `admin.auth`, compiled once for each configuration.
+//! Authentication of the Admin API (`admin.auth`).
 //!
-//! [`Auth::check`] gives the name of who calls, which becomes the author of what is committed: an
-//! [`Author`] in the request's extensions, and [`author()`] anywhere within the call. Whoever is
-//! refused learns no more than that: what was wrong goes to the audit log.
+//! [`Auth::check`] returns the name of the caller, which revisions have as their author. It is an [`Author`] in the
+//! extensions of the request, and [`author()`] returns it within the call. The reason of a rejection goes to the audit log
+//! only.
 
 mod basic;
-mod jwks;
 mod jwt;
 mod key;
 
@@ -14,43 +13,43 @@ use crate::config::{AdminAuth, Diagnostic};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-/// Who changes something when nobody has to say who they are.
+/// The author of changes without authentication.
 const ANYONE: &str = "admin";
 
 tokio::task_local! {
     static AUTHOR: Author;
 }
 
-/// Who made a call: a user's or a key's name, or a token's `sub`.
+/// The caller: the name of a user or key, or the `sub` of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Author(pub(super) String);
 
 impl Author {
-    /// Runs a call in their name.
+    /// Runs a call, in which [`author()`] returns this name.
     pub(super) async fn within<F: Future>(self, call: F) -> F::Output {
         AUTHOR.scope(self, call).await
     }
 }
 
-/// Who made the call that this code is part of; ask before it goes to another task or thread.
+/// The caller of the present request. It is not available in other tasks and threads.
 pub(super) fn author() -> String {
     AUTHOR
         .try_with(|author| author.0.clone())
         .unwrap_or_else(|_| ANYONE.to_owned())
 }
 
-/// Why a caller is not let in.
+/// The reason why a request is rejected.
 #[derive(Debug)]
 pub(super) enum Denied {
-    /// No credential, or none that is right. The reason is for the log.
+    /// The credential is missing or invalid. The text is for the log.
     Unauthenticated(&'static str),
-    /// It cannot be told now.
+    /// The credential cannot be checked at the moment.
     Unavailable(&'static str),
 }
 
-/// A way to tell who calls.
+/// An authentication method.
 pub(super) enum Auth {
-    /// Whoever can connect.
+    /// No authentication.
     None,
     Basic(Box<basic::Basic>),
     Key(key::Keys),
@@ -58,10 +57,10 @@ pub(super) enum Auth {
 }
 
 impl Auth {
-    /// Compiles a configuration.
+    /// Creates the method from the configuration.
     ///
     /// # Errors
-    /// What is wrong with it and no schema can say, with pointers into the configuration file.
+    /// Invalid fields that the schema does not detect, with pointers into the configuration file.
     pub(super) fn new(config: &AdminAuth) -> Result<Self, Vec<Diagnostic>> {
         match config {
             AdminAuth::None => Ok(Self::None),
@@ -75,12 +74,12 @@ impl Auth {
         }
     }
 
-    /// Whether everyone is let in.
+    /// Whether there is no authentication.
     pub(super) fn is_none(&self) -> bool {
         matches!(self, Self::None)
     }
 
-    /// Who calls.
+    /// Authenticates a request.
     pub(super) async fn check(&self, headers: &HeaderMap) -> Result<Author, Denied> {
         let name = match self {
             Self::None => Ok(ANYONE.to_owned()),
@@ -91,7 +90,7 @@ impl Auth {
         name.map(Author)
     }
 
-    /// How someone is told that they are not let in.
+    /// The response to a rejected request.
     pub(super) fn refuse(&self, denied: &Denied) -> Response {
         match denied {
             Denied::Unauthenticated(_) => {
@@ -130,7 +129,7 @@ impl Auth {
     }
 }
 
-/// What follows the scheme in `Authorization`. More than one such header is none.
+/// The credentials after the scheme in `Authorization`. Requests with several such headers have none.
 fn credential<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     let mut all = headers.get_all(header::AUTHORIZATION).iter();
     let (Some(one), None) = (all.next(), all.next()) else {

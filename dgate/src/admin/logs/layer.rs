@@ -1,6 +1,7 @@
-//! Fills a [`LogRing`] from tracing events, whatever else the subscriber does with them.
+//! Fills a [`LogRing`] from tracing events, independently of the other layers of the subscriber.
 
 use super::ring::{Level, Line, LogRing, Names, Source, escape, quote};
+use dgate_core::layer::trace::access::{AccessRecord, Value};
 use std::fmt::{self, Write as _};
 use std::ops::Range;
 use tracing::field::{Field, Visit};
@@ -8,17 +9,25 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The longest text of one field, in bytes; what is longer is cut: one line must not push out all others.
+/// Maximum length of a field in bytes. Longer ones are truncated, so that a single line cannot displace all others.
 const LONGEST: usize = 16 << 10;
 
-/// The layer of a [`LogRing`]. It keeps what its filter lets through, so give it one: access records (target
-/// `dgate::access`), what modules say (`dgate::module`), warnings and errors of the gateway (`dgate`).
-pub struct LogLayer(LogRing);
+/// The layer of a [`LogRing`]. It stores every event that passes its filter, so add one that accepts access records
+/// (target `dgate::access`), the logs of modules (`dgate::module`), and warnings and errors of the gateway (`dgate`).
+pub struct LogLayer(Box<dyn Fn(Line) + Send + Sync>);
+
+impl LogLayer {
+    /// A layer that passes its lines to `keep`.
+    pub(crate) fn new(keep: impl Fn(Line) + Send + Sync + 'static) -> Self {
+        Self(Box::new(keep))
+    }
+}
 
 impl LogRing {
-    /// The layer that fills it.
+    /// The layer that fills this ring.
     pub fn layer(&self) -> LogLayer {
-        LogLayer(self.clone())
+        let ring = self.clone();
+        LogLayer::new(move |line| ring.push(line))
     }
 }
 
@@ -42,24 +51,37 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             names: Names::default(),
         };
         event.record(&mut fields);
-        self.0
-            .push(Line::new(level, source, fields.text, fields.names));
+        (self.0)(Line::new(level, source, fields.text, fields.names));
     }
 }
 
-/// Writes fields as JSON; the dots of their names become underscores, so that objects stay flat.
+/// The fields of an access record, as the layer writes those of an event.
+pub(super) fn fields_of(record: &AccessRecord) -> String {
+    let mut fields = Fields::default();
+    fields.string("message", AccessRecord::MESSAGE);
+    record.fields(|name, value| match value {
+        Value::Text(text) => fields.string(name, text),
+        Value::Number(number) => fields.plain(name, number),
+        Value::Thousandths(number) => fields.plain(name, number as f64 / 1000.0),
+        Value::Address(ip) => fields.plain(name, format_args!("\"{ip}\"")),
+    });
+    fields.text
+}
+
+/// Writes fields as JSON. Dots in their names become underscores, so that the objects are flat.
+#[derive(Default)]
 struct Fields {
     text: String,
     names: Names,
 }
 
 impl Fields {
-    fn name(&mut self, field: &Field) {
+    fn name(&mut self, field: &str) {
         if !self.text.is_empty() {
             self.text.push(',');
         }
         self.text.push('"');
-        for part in field.name().split_inclusive('.') {
+        for part in field.split_inclusive('.') {
             match part.strip_suffix('.') {
                 Some(part) => {
                     self.text.push_str(part);
@@ -71,16 +93,14 @@ impl Fields {
         self.text.push_str("\":");
     }
 
-    /// A value that is JSON as Rust displays it.
-    fn plain(&mut self, field: &Field, value: impl fmt::Display) {
+    /// Writes a value whose `Display` output is valid JSON.
+    fn plain(&mut self, field: &str, value: impl fmt::Display) {
         self.name(field);
-        // Writing to a string does not fail.
+        // Writing to a string cannot fail.
         let _ = write!(self.text, "{value}");
     }
-}
 
-impl Visit for Fields {
-    fn record_str(&mut self, field: &Field, value: &str) {
+    fn string(&mut self, field: &str, value: &str) {
         self.name(field);
         let from = self.text.len();
         if value.len() <= LONGEST {
@@ -92,42 +112,48 @@ impl Visit for Fields {
             cut.end();
         }
         let at = |end: usize| -> Range<u32> {
-            // Beyond 4 GiB it names nothing: the field is found by no filter.
+            // Beyond 4 GiB the range is empty, so no filter finds the field.
             match (u32::try_from(from), u32::try_from(end)) {
                 (Ok(from), Ok(end)) => from..end,
                 _ => 0..0,
             }
         };
-        match field.name() {
+        match field {
             "namespace" => self.names.namespace = at(self.text.len()),
             "route" => self.names.route = at(self.text.len()),
             "module" => self.names.module = at(self.text.len()),
             _ => {}
         }
     }
+}
+
+impl Visit for Fields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.string(field.name(), value);
+    }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.plain(field, value);
+        self.plain(field.name(), value);
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.plain(field, value);
+        self.plain(field.name(), value);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.plain(field, value);
+        self.plain(field.name(), value);
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
         if value.is_finite() {
-            self.plain(field, value);
+            self.plain(field.name(), value);
         } else {
-            self.plain(field, "null");
+            self.plain(field.name(), "null");
         }
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.name(field);
+        self.name(field.name());
         self.text.push('"');
         let mut cut = Cut::new(&mut self.text);
         let _ = write!(cut, "{value:?}");
@@ -135,7 +161,7 @@ impl Visit for Fields {
     }
 }
 
-/// Writes the inside of a JSON string up to [`LONGEST`], and how much more there was.
+/// Writes the content of a JSON string up to [`LONGEST`], and counts the rest.
 struct Cut<'a> {
     out: &'a mut String,
     left: usize,

@@ -1,6 +1,6 @@
-//! `GET /api/v1/logs`: the newest lines of the process's log, or new ones as they come (server-sent events).
+//! `GET /api/v1/logs`: the newest log lines of the process, or a stream of new ones (server-sent events).
 //!
-//! Lines are kept by a [`LogRing`], which a tracing layer (`LogRing::layer`, feature `cli`) fills.
+//! A [`LogRing`] stores the lines. A tracing layer (`LogRing::layer`, feature `cli`) fills it.
 
 #[cfg(feature = "cli")]
 mod layer;
@@ -8,6 +8,8 @@ mod ring;
 
 #[cfg(feature = "cli")]
 pub use layer::LogLayer;
+#[cfg(feature = "cli")]
+pub(crate) use ring::Line;
 pub use ring::LogRing;
 
 use super::problem::Refusal;
@@ -42,13 +44,13 @@ pub(super) async fn logs(
     let filter = Filter::new(query.namespace, query.route, query.module, query.level);
     let accept = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok());
     if accept.is_some_and(|a| a.contains("text/event-stream")) {
-        // Live is what comes from now on; a limit asks for lines from before.
+        // A stream starts with new lines. A limit adds earlier ones.
         let limit = query.limit.unwrap_or(0).min(MAX_LIMIT);
         let tail = shared.logs.follow(filter, limit).ok_or_else(|| {
             Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "too_many_readers",
-                "too many readers follow the log",
+                "too many clients follow the log",
             )
         })?;
         return Ok(Sse::new(events(tail, shared.closed))
@@ -59,7 +61,7 @@ pub(super) async fn logs(
     let (lines, next) = shared.logs.newest(&filter, limit, query.cursor);
     let revision = shared.gateway.control().state().revision();
     let next = next.map_or("null".to_owned(), |n| format!("\"{n}\""));
-    // Lines are JSON already.
+    // The lines are already JSON.
     let mut body = String::from("{\"items\":[");
     for (at, line) in lines.iter().enumerate() {
         if at > 0 {
@@ -75,7 +77,8 @@ fn json_response(body: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// One event a line; `lost` with a count where the reader was too slow. It ends with the Admin API.
+/// Sends an event for each line, and `lost` with a count if the client was too slow. The stream ends with the Admin
+/// API.
 fn events(tail: Tail, mut closed: Closed) -> impl Stream<Item = Result<Event, Infallible>> {
     let lines = stream::unfold(tail, async |mut tail| {
         let event = if let Some(lost) = tail.lost() {

@@ -1,5 +1,7 @@
-//! The newest lines in memory, and the readers that follow them.
+//! Stores the newest log lines in memory, and sends new ones to readers.
 
+#[cfg(feature = "cli")]
+use dgate_core::layer::trace::access::AccessRecord;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use smallvec::SmallVec;
@@ -7,28 +9,29 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::SystemTime;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 
-/// Lines kept in each of the two rings, and their bytes: 10,000 lines and 4 MiB together.
+/// Maximum number of lines in each of the two rings, and their size in bytes: 10,000 lines and 4 MiB in total.
 const LINES: usize = 5_000;
 const BYTES: usize = 2 << 20;
-/// What a line costs beside its text.
+/// Size of a line without its text.
 const OVERHEAD: usize = size_of::<Line>() + 2 * size_of::<usize>();
-/// Lines that wait for one reader: a tenth of a second at ten thousand requests a second.
+/// Maximum number of lines that wait for a reader. This is a tenth of a second at ten thousand requests per second.
 const WAITING: usize = 1024;
-/// Readers at the same time: each may hold `WAITING` lines.
+/// Maximum number of readers, because each may hold `WAITING` lines.
 const READERS: usize = 64;
 
-/// The newest lines of the log of this process: 10,000 or 4 MiB of them at most. `Clone` is one count.
+/// The newest log lines of this process, at most 10,000 lines or 4 MiB. A clone shares them.
 ///
-/// Access records have a ring of their own, half of the whole: traffic does not push out what modules say.
+/// Access records have their own half of the memory, so traffic cannot displace the logs of modules.
 ///
 /// ```
 /// use dgate::{Admin, admin::LogRing};
 /// let lines = LogRing::default();
-/// // `lines.layer()` goes into the program's subscriber; without it, `/api/v1/logs` has no lines.
+/// // Add `lines.layer()` to the subscriber of the program. Without it, `/api/v1/logs` is empty.
 /// let admin = Admin::on("127.0.0.1:9080").logs(lines.clone());
 /// ```
 #[derive(Clone, Default)]
@@ -41,8 +44,10 @@ struct Inner {
     access: Ring,
     others: Ring,
     readers: Vec<Reader>,
-    /// How many lines the log itself has dropped.
+    /// Returns the number of lines that the log itself has dropped.
     unwritten: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
+    /// Adds the lines that are still on their way.
+    collect: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -51,7 +56,7 @@ struct Ring {
     bytes: usize,
 }
 
-/// How grave a line is; later ones are graver.
+/// The severity in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
@@ -74,7 +79,7 @@ impl Level {
     }
 }
 
-/// Whose line it is.
+/// The origin of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Access,
@@ -92,19 +97,26 @@ impl Source {
     }
 }
 
-/// One line: a single text, so that keeping it costs two allocations.
+/// A line of the log.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(crate) struct Line {
     number: u64,
-    time: OffsetDateTime,
+    time: SystemTime,
     level: Level,
     source: Source,
-    /// `"name":value,…`, JSON without the braces.
-    fields: Box<str>,
-    names: Names,
+    content: Content,
 }
 
-/// Where in the text of a line the JSON of these values stands; empty when it has none.
+#[derive(Debug)]
+enum Content {
+    /// `"name":value,…`: a JSON object without braces.
+    Json(Box<str>, Names),
+    /// Formatted when it is read, because most records are never read.
+    #[cfg(feature = "cli")]
+    Access(Box<AccessRecord>),
+}
+
+/// The positions of these JSON values in the text of a line. An empty range means that there is none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     pub(super) namespace: Range<u32>,
@@ -116,39 +128,52 @@ impl Line {
     pub(super) fn new(level: Level, source: Source, fields: String, names: Names) -> Self {
         Self {
             number: 0,
-            time: OffsetDateTime::now_utc(),
+            time: SystemTime::now(),
             level,
             source,
-            fields: fields.into_boxed_str(),
-            names,
+            content: Content::Json(fields.into_boxed_str(), names),
+        }
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn of_access(time: SystemTime, record: Box<AccessRecord>) -> Self {
+        Self {
+            number: 0,
+            time,
+            level: Level::Info,
+            source: Source::Access,
+            content: Content::Access(record),
         }
     }
 
     pub(super) fn to_json(&self) -> String {
-        let time = self.time.format(&Rfc3339).unwrap_or_default();
+        let time = OffsetDateTime::from(self.time)
+            .format(&Rfc3339)
+            .unwrap_or_default();
         let (level, kind) = (self.level.as_str(), self.source.as_str());
-        let comma = if self.fields.is_empty() { "" } else { "," };
-        format!(
-            r#"{{"time":"{time}","level":"{level}","kind":"{kind}"{comma}{}}}"#,
-            self.fields
-        )
+        let fields: &str = match &self.content {
+            Content::Json(fields, _) => fields,
+            #[cfg(feature = "cli")]
+            Content::Access(record) => &super::layer::fields_of(record),
+        };
+        let comma = if fields.is_empty() { "" } else { "," };
+        format!(r#"{{"time":"{time}","level":"{level}","kind":"{kind}"{comma}{fields}}}"#)
     }
 
-    fn weight(&self) -> usize {
-        self.fields.len() + OVERHEAD
-    }
-
-    fn value(&self, at: &Range<u32>) -> &str {
-        self.fields
-            .get(at.start as usize..at.end as usize)
-            .unwrap_or("")
+    /// The memory of the line in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        match &self.content {
+            Content::Json(fields, _) => fields.len() + OVERHEAD,
+            #[cfg(feature = "cli")]
+            Content::Access(record) => record.weight() + OVERHEAD,
+        }
     }
 }
 
-/// Which lines are wanted.
+/// Selects lines.
 #[derive(Clone, Debug)]
 pub(super) struct Filter {
-    /// Values as JSON, as they stand in lines.
+    /// The values as JSON, so that they can be compared with the text of lines.
     namespace: Option<String>,
     route: Option<String>,
     module: Option<String>,
@@ -162,13 +187,7 @@ impl Filter {
         module: Option<String>,
         level: Option<Level>,
     ) -> Self {
-        let json = |text: Option<String>| {
-            text.map(|text| {
-                let mut json = String::new();
-                quote(&mut json, &text);
-                json
-            })
-        };
+        let json = |text: Option<String>| text.as_deref().map(quoted);
         Self {
             namespace: json(namespace),
             route: json(route),
@@ -178,12 +197,36 @@ impl Filter {
     }
 
     fn takes(&self, line: &Line) -> bool {
-        let is = |wanted: &Option<String>, at| wanted.as_ref().is_none_or(|w| line.value(at) == w);
-        line.level >= self.level
-            && is(&self.namespace, &line.names.namespace)
-            && is(&self.route, &line.names.route)
-            && is(&self.module, &line.names.module)
+        if line.level < self.level {
+            return false;
+        }
+        match &line.content {
+            Content::Json(fields, names) => {
+                let is = |wanted: &Option<String>, at: &Range<u32>| {
+                    wanted.is_none()
+                        || fields.get(at.start as usize..at.end as usize) == wanted.as_deref()
+                };
+                is(&self.namespace, &names.namespace)
+                    && is(&self.route, &names.route)
+                    && is(&self.module, &names.module)
+            }
+            #[cfg(feature = "cli")]
+            Content::Access(record) => {
+                let is = |wanted: &Option<String>, name: Option<&str>| {
+                    wanted.is_none() || name.map(quoted) == *wanted
+                };
+                self.module.is_none()
+                    && is(&self.namespace, record.namespace())
+                    && is(&self.route, record.route())
+            }
+        }
     }
+}
+
+fn quoted(text: &str) -> String {
+    let mut json = String::with_capacity(text.len() + 2);
+    quote(&mut json, text);
+    json
 }
 
 /// Writes a JSON string.
@@ -193,7 +236,7 @@ pub(super) fn quote(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Writes what stands between the quotes of a JSON string.
+/// Writes the content of a JSON string without its quotes.
 pub(super) fn escape(out: &mut String, text: &str) {
     let mut from = 0;
     for (at, byte) in text.bytes().enumerate() {
@@ -218,7 +261,7 @@ pub(super) fn escape(out: &mut String, text: &str) {
 }
 
 impl Ring {
-    /// Keeps a line; gives back what had to go, to be freed outside of the lock.
+    /// Adds a line. Returns the removed ones, so that the caller can drop them outside the lock.
     fn push(&mut self, line: Arc<Line>) -> SmallVec<[Arc<Line>; 4]> {
         self.bytes += line.weight();
         self.lines.push_back(line);
@@ -235,40 +278,52 @@ impl Ring {
 }
 
 impl LogRing {
-    /// `count` knows how many lines the log itself has dropped.
+    /// Sets the function that counts the lines that the log itself has dropped.
     #[cfg(feature = "cli")]
     pub(crate) fn count_unwritten(&self, count: impl Fn() -> u64 + Send + Sync + 'static) {
         self.0.lock().unwritten = Some(Arc::new(count));
     }
 
-    /// How many that are, where somebody counts them.
+    /// The number of lines that the log itself has dropped, if it is known.
     pub(in crate::admin) fn unwritten(&self) -> Option<u64> {
         let count = self.0.lock().unwritten.clone();
         count.map(|count| count())
     }
 
-    pub(super) fn push(&self, mut line: Line) {
-        let mut inner = self.0.lock();
-        line.number = inner.next;
-        inner.next += 1;
-        let line = Arc::new(line);
-        inner.readers.retain(|reader| reader.offer(&line));
-        let ring = match line.source {
-            Source::Access => &mut inner.access,
-            Source::Module | Source::Gateway => &mut inner.others,
-        };
-        let gone = ring.push(line);
-        drop(inner);
+    /// Sets the function that adds the lines that are still on their way, so that a reader finds all earlier requests.
+    #[cfg(feature = "cli")]
+    pub(crate) fn before_reading(&self, collect: impl Fn() + Send + Sync + 'static) {
+        self.0.lock().collect = Some(Arc::new(collect));
+    }
+
+    fn collect(&self) {
+        let collect = self.0.lock().collect.clone();
+        if let Some(collect) = collect {
+            collect();
+        }
+    }
+
+    pub(super) fn push(&self, line: Line) {
+        let gone = self.0.lock().push(line);
         drop(gone);
     }
 
-    /// The newest lines before the one with the number `before`, newest first, and the number to go on with.
+    #[cfg(feature = "cli")]
+    pub(crate) fn extend(&self, lines: impl Iterator<Item = Line>) {
+        let mut inner = self.0.lock();
+        for line in lines {
+            inner.push(line);
+        }
+    }
+
+    /// The newest lines before line number `before`, newest first, and the cursor of the next page.
     pub(super) fn newest(
         &self,
         filter: &Filter,
         limit: usize,
         before: Option<u64>,
     ) -> (Vec<Arc<Line>>, Option<u64>) {
+        self.collect();
         let mut lines = self.0.lock().newest(filter, limit + 1, before);
         let more = lines.len() > limit;
         lines.truncate(limit);
@@ -276,8 +331,9 @@ impl LogRing {
         (lines, next)
     }
 
-    /// Follows the log, beginning with `limit` lines from before. `None`: there are too many readers.
+    /// Follows the log, starting with the last `limit` lines. `None` if there are too many readers.
     pub(super) fn follow(&self, filter: Filter, limit: usize) -> Option<Tail> {
+        self.collect();
         let (send, receive) = mpsc::channel(WAITING);
         let lost = Arc::new(AtomicU64::new(0));
         let mut inner = self.0.lock();
@@ -306,6 +362,17 @@ impl std::fmt::Debug for LogRing {
 }
 
 impl Inner {
+    fn push(&mut self, mut line: Line) -> SmallVec<[Arc<Line>; 4]> {
+        line.number = self.next;
+        self.next += 1;
+        let line = Arc::new(line);
+        self.readers.retain(|reader| reader.offer(&line));
+        match line.source {
+            Source::Access => self.access.push(line),
+            Source::Module | Source::Gateway => self.others.push(line),
+        }
+    }
+
     fn newest(&self, filter: &Filter, limit: usize, before: Option<u64>) -> Vec<Arc<Line>> {
         let of = |ring: &Ring| {
             let older = |line: &&Arc<Line>| before.is_none_or(|b| line.number < b);
@@ -331,7 +398,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// False when the reader is gone.
+    /// Sends a line. Returns `false` if the reader is gone.
     fn offer(&self, line: &Arc<Line>) -> bool {
         if !self.filter.takes(line) {
             return true;
@@ -347,7 +414,7 @@ impl Reader {
     }
 }
 
-/// A reader's end: the lines from before, then those that come.
+/// The receiving end of a reader: earlier lines first, then new ones.
 pub(super) struct Tail {
     /// Newest first.
     before: Vec<Arc<Line>>,
@@ -356,7 +423,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Lines lost since it was last asked.
+    /// Number of lines that were lost since the last call.
     pub(super) fn lost(&self) -> Option<u64> {
         match self.lost.swap(0, Relaxed) {
             0 => None,
@@ -392,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn access_records_do_not_push_out_what_modules_say() {
+    fn access_records_do_not_displace_module_logs() {
         let ring = LogRing::default();
         ring.push(line(Source::Module, "kept"));
         for n in 0..2 * LINES {
@@ -404,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded() {
+    fn limits_the_size_in_bytes() {
         let ring = LogRing::default();
         let long = "x".repeat(64 << 10);
         for _ in 0..100 {
@@ -415,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_give_every_line_once() {
+    fn pages_contain_each_line_once() {
         let ring = LogRing::default();
         for n in 0..25 {
             let source = [Source::Access, Source::Gateway][n % 2];
@@ -434,7 +501,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_is_told_how_many_lines_it_lost() {
+    async fn a_slow_reader_gets_the_number_of_lost_lines() {
         let ring = LogRing::default();
         ring.push(line(Source::Module, "before"));
         let mut tail = ring.follow(all(), 1).unwrap();
@@ -450,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_are_bounded() {
+    fn limits_the_number_of_readers() {
         let ring = LogRing::default();
         let tails: Vec<_> = (0..READERS).map(|_| ring.follow(all(), 0)).collect();
         assert!(tails.iter().all(Option::is_some) && ring.follow(all(), 0).is_none());
@@ -459,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_json() {
+    fn escapes_json_strings() {
         let text = "a\"b\\c\nd\u{1}é\t\r";
         let mut json = String::new();
         quote(&mut json, text);

@@ -1,10 +1,10 @@
-//! The table of calls: what each takes, answers and refuses.
+//! The table of endpoints with their parameters, responses and errors.
 
 use super::{component, names, reference};
 use crate::resource::Kind;
 use serde_json::{Value, json};
 
-/// One call: what a row of the table says.
+/// An endpoint.
 pub(super) struct Call {
     pub(super) method: &'static str,
     pub(super) path: String,
@@ -17,32 +17,40 @@ pub(super) struct Call {
     pub(super) open: bool,
 }
 
-/// A query parameter: name, JSON Schema type, what it does.
+/// A query parameter: its name, JSON Schema type and description.
 pub(super) type Param = (&'static str, &'static str, &'static str);
 
 const PAGE: [Param; 2] = [
     (
         "limit",
         "integer",
-        "Items of a page: 100 by default, 1000 at most.",
+        "Page size: 100 by default, at most 1000.",
     ),
-    ("cursor", "string", "`next` of the page before."),
+    ("cursor", "string", "The `next` of the previous page."),
 ];
-const LIST: [Param; 4] = [
-    ("namespace", "string", "Only what is in this namespace."),
-    ("tag", "string", "Only what has this tag."),
+const CONSISTENT: Param = (
+    "consistent",
+    "boolean",
+    "In a cluster, wait until this node has every acknowledged change.",
+);
+const ONE: [Param; 1] = [CONSISTENT];
+const LIST: [Param; 5] = [
+    ("namespace", "string", "Only resources of this namespace."),
+    ("tag", "string", "Only resources with this tag."),
     PAGE[0],
     PAGE[1],
+    CONSISTENT,
 ];
-const LIST_DOCUMENTS: [Param; 4] = [
-    ("namespace", "string", "Only what is in this namespace."),
+const LIST_DOCUMENTS: [Param; 5] = [
+    ("namespace", "string", "Only resources of this namespace."),
     (
         "collection",
         "string",
-        "Only what is in this collection; needs `namespace`.",
+        "Only documents of this collection. Needs `namespace`.",
     ),
     PAGE[0],
     PAGE[1],
+    CONSISTENT,
 ];
 const LOGS: [Param; 6] = [
     ("namespace", "string", "Only lines of this namespace."),
@@ -51,7 +59,7 @@ const LOGS: [Param; 6] = [
     (
         "level",
         "string",
-        "The least level: `trace`, `debug`, `info`, `warn` or `error`.",
+        "Minimum level: `trace`, `debug`, `info`, `warn` or `error`.",
     ),
     PAGE[0],
     PAGE[1],
@@ -59,37 +67,58 @@ const LOGS: [Param; 6] = [
 const DELETE: [Param; 1] = [(
     "cascade",
     "boolean",
-    "Delete a namespace with all that it holds, or a collection with its documents.",
+    "Also delete the contents of a namespace, or the documents of a collection.",
 )];
-const APPLY: [Param; 5] = [
+const CREDENTIAL: [Param; 1] = [(
+    "type",
+    "string",
+    "Type of the credential, if two types have the same id.",
+)];
+const APPLY: [Param; 6] = [
     (
         "dry_run",
         "boolean",
-        "Check, tell the changes, commit nothing.",
+        "Validate and return the changes, without applying them.",
     ),
     (
         "prune",
         "boolean",
-        "Also delete what the bundle's namespaces hold and it does not name.",
+        "Also delete resources that are missing from the bundle, in the namespaces that it uses.",
     ),
     (
         "bypass_document_validation",
         "boolean",
-        "Take documents that do not fit the schema of their collection, as a restore has to.",
+        "Accept documents that do not match the schema of their collection.",
+    ),
+    (
+        "reload",
+        "boolean",
+        "With `dry_run`: treat the bundle as the resources of the configuration file, and return what a reload would change.",
     ),
     (
         "expected_revision",
         "integer",
-        "409 when another revision is in force.",
+        "Fail with 409 if another revision is in effect.",
     ),
-    ("message", "string", "Why, for the revision."),
+    ("message", "string", "Comment for the revision."),
 ];
-const EXPORT: [Param; 2] = [
+const ROLLBACK: [Param; 1] = [(
+    "dry_run",
+    "boolean",
+    "Return the changes, without making them.",
+)];
+const ROLLOUTS: [Param; 3] = [
+    ("namespace", "string", "Only rollouts of this namespace."),
+    PAGE[0],
+    PAGE[1],
+];
+const EXPORT: [Param; 3] = [
     ("namespace", "string", "Only this namespace."),
     ("format", "string", "`json` or `yaml`."),
+    CONSISTENT,
 ];
 
-/// What every write may be answered with besides success.
+/// The possible errors of all writes.
 const WRITE: &[u16] = &[400, 403, 404, 409, 412, 413, 422, 503, 507];
 
 fn call(
@@ -123,7 +152,7 @@ impl Call {
         }
     }
 
-    /// A success: its status and its content by media type, or no content.
+    /// Adds a success response: its status with its content by media type, or without content.
     fn gives(mut self, status: u16, content: Value) -> Self {
         self.answers.push((status, content));
         self
@@ -133,13 +162,13 @@ impl Call {
         Self { refusals, ..self }
     }
 
-    /// Needs no credential.
+    /// Marks the endpoint as available without authentication.
     fn open(self) -> Self {
         Self { open: true, ..self }
     }
 }
 
-/// The table.
+/// All endpoints.
 pub(super) fn calls() -> Vec<Call> {
     let mut all = Vec::new();
     for kind in Kind::ALL {
@@ -168,6 +197,7 @@ pub(super) fn calls() -> Vec<Call> {
                 format!("get_{word}"),
                 format!("Read a {word}"),
             )
+            .query(&ONE)
             .gives(200, stored())
             .refuses(&[404]),
         );
@@ -211,20 +241,40 @@ pub(super) fn calls() -> Vec<Call> {
             .refuses(WRITE),
         );
     }
+    all.extend(credential_calls());
     let applied = || as_json(reference("Applied"));
     let object = || as_json(json!({"type": "object"}));
     let items = || as_json(page(json!({"type": "object"})));
     all.extend([
-        call("post", "/api/v1/apply", "apply", "Commit a bundle as one changeset")
+        call("post", "/api/v1/apply", "apply", "Apply a bundle as one change")
             .query(&APPLY)
             .body(as_text(reference("Bundle")))
             .gives(200, applied())
             .refuses(WRITE),
-        call("get", "/api/v1/export", "export", "Read the whole state as a bundle")
+        call("get", "/api/v1/export", "export", "Export all resources as a bundle, without sensitive fields")
             .query(&EXPORT)
             .gives(200, as_text(reference("Bundle")))
             .refuses(&[400, 404]),
-        call("post", "/api/v1/backup", "backup", "Seal the whole state, sensitive fields included, with a passphrase")
+        call("get", "/api/v1/cluster", "cluster_status", "List the nodes of the cluster")
+            .gives(200, object())
+            .refuses(&[404]),
+        call(
+            "post",
+            "/api/v1/cluster/{change}",
+            "change_cluster",
+            "Change a node of the cluster: `add`, `remove`, `promote`, `demote` or `transfer-leader`",
+        )
+        .body(as_json(json!({
+            "type": "object",
+            "required": ["id"],
+            "properties": {
+                "id": {"type": "integer", "minimum": 1, "description": "`node.id` of the node."},
+                "address": {"type": "string", "description": "Its `cluster.advertise`. Only for `add`."},
+            },
+        })))
+        .gives(200, object())
+        .refuses(&[400, 403, 404, 409, 422, 503]),
+        call("post", "/api/v1/backup", "backup", "Create an encrypted backup, with sensitive fields")
             .body(as_json(reference("Backup")))
             .gives(200, json!({"text/plain": {"schema": {"type": "string"}}}))
             .refuses(&[400, 403, 413, 422, 503]),
@@ -232,21 +282,45 @@ pub(super) fn calls() -> Vec<Call> {
             .query(&PAGE)
             .gives(200, as_json(page(reference("Revision"))))
             .refuses(&[400]),
-        call("get", "/api/v1/revision/{id}", "get_revision", "Read a revision with its diff")
+        call("get", "/api/v1/revision/{id}", "get_revision", "Read a revision with its changes")
             .gives(200, as_json(reference("Revision")))
             .refuses(&[404]),
-        call("post", "/api/v1/rollback", "rollback", "Commit the resources of an earlier revision as a new one")
+        call("post", "/api/v1/rollback", "rollback", "Return to the resources of an earlier revision")
+            .query(&ROLLBACK)
             .body(as_json(reference("Rollback")))
             .gives(200, applied())
+            .refuses(WRITE),
+        call("post", "/api/v1/rollout", "start_rollout", "Serve a change to a growing share of the traffic")
+            .body(as_json(reference("NewRollout")))
+            .gives(201, as_json(reference("Rollout")))
+            .refuses(WRITE),
+        call("get", "/api/v1/rollout", "list_rollouts", "List rollouts, newest first")
+            .query(&ROLLOUTS)
+            .gives(200, as_json(page(reference("Rollout"))))
+            .refuses(&[400]),
+        call("get", "/api/v1/rollout/{id}", "get_rollout", "Read a rollout with its figures")
+            .gives(200, as_json(reference("Rollout")))
+            .refuses(&[404]),
+        call("post", "/api/v1/rollout/{id}/pause", "pause_rollout", "Hold a rollout at its current share")
+            .gives(200, as_json(reference("Rollout")))
+            .refuses(WRITE),
+        call("post", "/api/v1/rollout/{id}/resume", "resume_rollout", "Continue a paused rollout")
+            .gives(200, as_json(reference("Rollout")))
+            .refuses(WRITE),
+        call("post", "/api/v1/rollout/{id}/promote", "promote_rollout", "Commit a rollout at once")
+            .gives(200, as_json(reference("Rollout")))
+            .refuses(WRITE),
+        call("post", "/api/v1/rollout/{id}/abort", "abort_rollout", "End a rollout without a change")
+            .gives(200, as_json(reference("Rollout")))
             .refuses(WRITE),
         call("get", "/api/v1/schema/{kind}", "get_schema", "Read the JSON Schema of a kind")
             .gives(200, object())
             .refuses(&[404]),
-        call("get", "/api/v1/plugin", "list_plugins", "List plugins with the schema of their configuration")
+        call("get", "/api/v1/plugin", "list_plugins", "List plugins with their schemas")
             .gives(200, as_json(json!({"type": "object", "required": ["items"], "properties": {"items": {"type": "array", "items": reference("Plugin")}}}))),
-        call("get", "/api/v1/stats", "stats", "Read counters and latencies since start")
+        call("get", "/api/v1/stats", "stats", "Read counters and latencies since the start")
             .gives(200, as_json(reference("Stats"))),
-        call("get", "/api/v1/logs", "logs", "Read the newest log lines, or follow them")
+        call("get", "/api/v1/logs", "logs", "Read recent log lines, or follow the log")
             .query(&LOGS)
             .gives(200, {
                 let mut both = items();
@@ -254,18 +328,52 @@ pub(super) fn calls() -> Vec<Call> {
                 both
             })
             .refuses(&[400, 503]),
-        call("get", "/metrics", "metrics", "Read the metrics as Prometheus text")
+        call("get", "/metrics", "metrics", "Read the metrics in the Prometheus format")
             .gives(200, json!({"text/plain": {"schema": {"type": "string"}}})),
-        call("get", "/healthz", "healthz", "Ask whether the gateway is alive")
+        call("get", "/healthz", "healthz", "Check that the gateway is running")
             .gives(200, json!({"text/plain": {"schema": {"type": "string"}}}))
             .open(),
-        call("get", "/readyz", "readyz", "Ask whether the gateway takes requests")
+        call("get", "/readyz", "readyz", "Check that the gateway accepts requests")
             .gives(200, as_json(reference("Ready")))
             .gives(503, as_json(reference("Ready")))
             .open(),
         call("get", "/openapi.json", "openapi", "Read this document").gives(200, object()),
     ]);
     all
+}
+
+/// The endpoints for single credentials.
+fn credential_calls() -> [Call; 3] {
+    let all = "/api/v1/consumer/{namespace}/{name}/credential";
+    let one = || as_json(reference("StoredCredential"));
+    [
+        call(
+            "get",
+            all,
+            "list_credentials",
+            "List the credentials of a consumer, without secrets",
+        )
+        .gives(200, as_json(page(reference("StoredCredential"))))
+        .refuses(&[404]),
+        call(
+            "post",
+            all,
+            "add_credential",
+            "Add a credential to a consumer, and keep the others",
+        )
+        .body(as_text(reference("NewCredential")))
+        .gives(201, one())
+        .refuses(WRITE),
+        call(
+            "delete",
+            format!("{all}/{{id}}"),
+            "remove_credential",
+            "Remove a credential from a consumer, and keep the others",
+        )
+        .query(&CREDENTIAL)
+        .gives(204, Value::Null)
+        .refuses(WRITE),
+    ]
 }
 
 fn as_json(schema: Value) -> Value {
@@ -282,7 +390,7 @@ fn page(item: Value) -> Value {
         "required": ["items", "next", "revision"],
         "properties": {
             "items": {"type": "array", "items": item},
-            "next": {"type": ["string", "null"], "description": "The `cursor` of the next page."},
+            "next": {"type": ["string", "null"], "description": "The `cursor` of the next page, or null."},
             "revision": {"type": "integer"},
         },
     })

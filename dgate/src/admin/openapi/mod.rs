@@ -1,7 +1,8 @@
-//! `GET /openapi.json`: the calls of the Admin API as OpenAPI 3.1, from one table ([`calls::calls`]) and the
-//! JSON Schemas of the kinds. `docs/openapi.json` is this document; a test compares the two.
+//! `GET /openapi.json`: describes the Admin API as OpenAPI 3.1. It is generated from a table ([`calls::calls`]) and the
+//! JSON Schemas of the kinds. A test compares it with `docs/openapi.json`.
 
 mod calls;
+mod rollouts;
 mod schemas;
 
 use crate::config::NAME;
@@ -14,7 +15,7 @@ use schemas::schemas;
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
-/// The document.
+/// The OpenAPI document.
 pub fn openapi() -> Value {
     let mut paths = Map::new();
     for call in calls() {
@@ -40,12 +41,12 @@ pub fn openapi() -> Value {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "A key, or a JSON Web Token."},
             },
             "headers": {
-                "revision": {"description": "The revision in force.", "schema": {"type": "integer"}},
-                "etag": {"description": "The revision that last wrote it, in quotes.", "schema": {"type": "string"}},
+                "revision": {"description": "The current revision.", "schema": {"type": "integer"}},
+                "etag": {"description": "The last revision that changed the resource, in quotes.", "schema": {"type": "string"}},
             },
             "responses": {
                 "problem": {
-                    "description": "Refused: RFC 9457.",
+                    "description": "An error, as a problem document (RFC 9457).",
                     "content": {"application/problem+json": {"schema": reference("Problem")}},
                 },
             },
@@ -55,7 +56,10 @@ pub fn openapi() -> Value {
 
 fn operation(call: Call) -> Value {
     let on_one = call.path.matches('{').count() > 0 && !call.path.ends_with("{kind}");
-    let single = on_one && call.path != "/api/v1/revision/{id}";
+    let of_credential = call.path.contains("/credential");
+    let numbered = ["/api/v1/revision", "/api/v1/rollout", "/api/v1/logs"];
+    let numbered = numbered.iter().any(|path| call.path.starts_with(path));
+    let single = on_one && !of_credential && !numbered;
     let writes = matches!(call.method, "put" | "patch" | "delete" | "post");
     let mut parameters: Vec<Value> = call
         .path
@@ -63,9 +67,10 @@ fn operation(call: Call) -> Value {
         .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
         .map(|name| {
             let schema = match name {
-                "id" if call.path.starts_with("/api/v1/revision") => {
+                "id" if numbered => {
                     json!({"type": "integer", "minimum": 1})
                 }
+                "id" if of_credential => json!({"type": "string", "minLength": 1}),
                 "id" => json!({"type": "string", "minLength": 1, "maxLength": 256}),
                 "kind" => {
                     let words: Vec<_> = Kind::ALL.iter().map(|k| k.singular()).collect();
@@ -76,12 +81,12 @@ fn operation(call: Call) -> Value {
             json!({"name": name, "in": "path", "required": true, "schema": schema})
         })
         .collect();
-    let numbered = call.path == "/api/v1/revision" || call.path == "/api/v1/logs";
     parameters.extend(call.query.iter().map(|(name, kind, words)| {
         let schema = match *name {
             "limit" | "expected_revision" => json!({"type": kind, "minimum": 0}),
             "level" => json!({"enum": ["trace", "debug", "info", "warn", "error"]}),
             "format" => json!({"enum": ["json", "yaml"]}),
+            "type" => json!({"enum": ["key", "basic", "jwt", "hmac"]}),
             "cursor" if numbered => json!({"type": kind, "pattern": "^[0-9]{1,19}$"}),
             _ => json!({"type": kind}),
         };
@@ -94,10 +99,14 @@ fn operation(call: Call) -> Value {
                 json!({"name": name, "in": "header", "description": words, "schema": schema}),
             );
         };
-        let words = "`\"revision\"` or `*`: 412 when it does not hold.";
+        let words = "An `ETag` or `*`. Fails with 412 if it does not match.";
         header("If-Match", words, r#"^("[0-9]{1,19}"|\*)$"#);
         if call.method == "put" {
-            header("If-None-Match", "`*`: 412 when there is one.", r"^\*$");
+            header(
+                "If-None-Match",
+                "`*`: fails with 412 if the resource exists.",
+                r"^\*$",
+            );
         }
     }
     let mut responses = Map::new();
@@ -138,7 +147,7 @@ fn operation(call: Call) -> Value {
     operation
 }
 
-/// The names in the path of one resource.
+/// The path parameters of a resource.
 fn names(kind: Kind) -> &'static str {
     match kind.singular() {
         "namespace" => "{name}",
@@ -147,7 +156,7 @@ fn names(kind: Kind) -> &'static str {
     }
 }
 
-/// What the schema of a kind is called: `Service`.
+/// The name of a kind's schema, such as `Service`.
 fn component(kind: Kind) -> String {
     let word = kind.singular();
     word[..1].to_ascii_uppercase() + &word[1..]

@@ -1,10 +1,10 @@
-//! The components: the JSON Schemas of the kinds, and what calls answer with besides resources.
+//! The components: the JSON Schemas of the kinds, and of all other responses.
 
 use super::{component, names, reference};
-use crate::resource::{Kind, READ_ONLY};
+use crate::resource::{Consumer, Kind, READ_ONLY};
 use serde_json::{Map, Value, json};
 
-/// The components: kinds with what their schemas refer to, and what the calls answer with.
+/// All components.
 pub(super) fn schemas() -> Value {
     let mut all = Map::new();
     let mut lists = Map::new();
@@ -13,7 +13,7 @@ pub(super) fn schemas() -> Value {
         let mut schema = hoisted(&kind.schema(), &name, &mut all);
         let mut item = json!({"allOf": [reference(&name)]});
         if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
-            // A path has them already; an item of a bundle has not.
+            // The path already contains these fields, so only items of a bundle require them.
             let (named, other) = std::mem::take(required).into_iter().partition(|field| {
                 field
                     .as_str()
@@ -24,7 +24,7 @@ pub(super) fn schemas() -> Value {
             item["required"] = named.into();
         }
         let read_only = READ_ONLY.iter().chain(
-            // Counts the writes of a document.
+            // The version of a document.
             (kind.singular() == "document").then_some(&"version"),
         );
         for field in read_only {
@@ -46,6 +46,9 @@ pub(super) fn schemas() -> Value {
         );
         all.insert(name, schema);
     }
+    let new = hoisted(&Consumer::wanted_schema(), "NewCredential", &mut all);
+    all.insert("NewCredential".to_owned(), new);
+    super::rollouts::add_schemas(&mut all);
     let bundle = json!({"type": "object", "properties": lists, "additionalProperties": false});
     all.insert("Bundle".to_owned(), bundle);
     let Value::Object(answers) = answers() else {
@@ -55,7 +58,7 @@ pub(super) fn schemas() -> Value {
     all.into()
 }
 
-/// What calls answer with besides resources.
+/// The schemas of the other responses.
 fn answers() -> Value {
     let number = || json!({"type": "integer"});
     let text = || json!({"type": "string"});
@@ -95,6 +98,9 @@ fn answers() -> Value {
         }
         list
     };
+    let mut routes = counted(&["namespace", "name"]);
+    routes["items"]["properties"]["rollout"] =
+        json!({"type": "integer", "description": "Set for the candidate of a rollout."});
     let quantile = || json!({"type": ["number", "null"]});
     json!({
         "Applied": {
@@ -114,6 +120,7 @@ fn answers() -> Value {
                 "created_at": {"type": "string", "format": "date-time"},
                 "author": text(),
                 "message": text(),
+                "rollout": {"type": "integer", "description": "The rollout that the revision completed."},
                 "change_count": number(),
                 "changes": {"type": "array", "items": change},
             },
@@ -130,6 +137,22 @@ fn answers() -> Value {
             "additionalProperties": false,
             "properties": {"passphrase": {"type": "string", "minLength": 12, "maxLength": 1024, "writeOnly": true}},
         },
+        "StoredCredential": {
+            "type": "object",
+            "required": ["id", "type", "created_at", "expires_at", "last_used_at"],
+            "properties": {
+                "id": {"type": "string", "description": "The `X-Credential-Identifier` that upstreams get."},
+                "type": {"type": "string", "enum": ["key", "basic", "jwt", "hmac"]},
+                "created_at": {"type": "string", "format": "date-time"},
+                "expires_at": {"type": ["string", "null"], "format": "date-time"},
+                "last_used_at": {
+                    "type": ["string", "null"],
+                    "format": "date-time",
+                    "description": "Last use since the start of the process.",
+                },
+                "key": {"type": "string", "description": "The generated key. Only the response to its creation has it."},
+            },
+        },
         "Plugin": {
             "type": "object",
             "required": ["name", "hooks", "schema"],
@@ -145,12 +168,13 @@ fn answers() -> Value {
             "properties": {
                 "ready": {"type": "boolean"},
                 "revision": number(),
+                "cluster": {"type": "object", "description": "In a cluster: role, applied_revision, state_hash and lag of this node."},
                 "checks": {"type": "object", "additionalProperties": text()},
             },
         },
         "Latency": {
             "type": "object",
-            "description": "Quantiles since start; null where nothing was measured.",
+            "description": "Quantiles since the start. Null without measurements.",
             "required": ["p50", "p90", "p99", "unit"],
             "properties": {"p50": quantile(), "p90": quantile(), "p99": quantile(), "unit": {"const": "seconds"}},
         },
@@ -160,7 +184,7 @@ fn answers() -> Value {
             "properties": {
                 "since": {"type": "string", "format": "date-time"},
                 "namespaces": counted(&["name"]),
-                "routes": counted(&["namespace", "name"]),
+                "routes": routes,
                 "services": with_state(counted(&["namespace", "name"])),
                 "endpoints": with_state(counted(&["namespace", "service", "url"])),
                 "modules": counted(&["namespace", "name"]),
@@ -188,8 +212,9 @@ fn answers() -> Value {
     })
 }
 
-/// A schema whose `$defs` have become components; two of one name that differ bear that of their kind, too.
-fn hoisted(schema: &Value, kind: &str, all: &mut Map<String, Value>) -> Value {
+/// Moves the `$defs` of a schema to the components. If two differ but have the same name, the name of the kind is
+/// added.
+pub(super) fn hoisted(schema: &Value, kind: &str, all: &mut Map<String, Value>) -> Value {
     let mut schema = schema.clone();
     let taken = schema.as_object_mut().map(|object| {
         object.remove("$schema");
@@ -198,7 +223,7 @@ fn hoisted(schema: &Value, kind: &str, all: &mut Map<String, Value>) -> Value {
     let Some(Some(Value::Object(defs))) = taken else {
         return schema;
     };
-    // Names that would be taken for something else.
+    // These names would be ambiguous.
     let others: Vec<String> = Kind::ALL.iter().map(|k| component(*k)).collect();
     let renamed: Map<String, Value> = defs
         .iter()
@@ -218,7 +243,7 @@ fn hoisted(schema: &Value, kind: &str, all: &mut Map<String, Value>) -> Value {
     schema
 }
 
-/// Makes references to `$defs` those to components.
+/// Changes references to `$defs` into references to components.
 fn redirect(schema: &mut Value, renamed: &Map<String, Value>) {
     match schema {
         Value::Object(object) => {

@@ -1,4 +1,4 @@
-//! `dgate check x.ts`: one module file alone. What it imports as `./name` is looked for beside it.
+//! `dgate check x.ts`: checks a single module file. Imports of `./name` refer to files beside it.
 
 use super::Warnings;
 use crate::config::{ConfigError, Diagnostic, Problem, Span};

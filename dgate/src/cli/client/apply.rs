@@ -1,7 +1,8 @@
-//! `dgate apply` and `dgate diff`: files as one changeset, and what it would change.
+//! `dgate apply` sends files as one changeset, and `dgate diff` shows its changes.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
@@ -16,12 +17,17 @@ use super::changes;
 use super::failure::Failure;
 use super::http::Api;
 use super::output::{Form, Paint, note};
+use super::rollout;
 use super::target::{Target, encoded};
 use super::write::warn;
+use crate::cli::words::Words;
 use crate::config::Node;
 use crate::resource::{Kind, READ_ONLY, Spec};
 
-/// After how long a person is told that it goes on.
+/// Exit code of `dgate diff --exit-code` if there are changes, because 1 and 2 mean errors.
+const DIFFERENT: u8 = 3;
+
+/// After this time, a message shows that the command is still running.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 const HINT: &str = "nothing was changed; `dgate diff -f FILE` shows what a file would change";
@@ -29,14 +35,15 @@ const HINT: &str = "nothing was changed; `dgate diff -f FILE` shows what a file 
 /// The files.
 #[derive(clap::Args)]
 struct Source {
-    /// Bundles, configuration files with `resources`, or backups; `-` for stdin. Several make one changeset
+    /// Bundles, configuration files with `resources`, or backups; `-` for stdin. Several files are applied as one
+    /// change
     #[arg(short = 'f', long = "file", required = true, num_args = 1.., value_name = "FILE", value_hint = ValueHint::FilePath)]
     files: Vec<PathBuf>,
-    /// Delete what the namespaces of the files hold and the files do not name; never documents and secrets
+    /// Also delete resources that are missing from the files, in the namespaces that they use, except documents and
+    /// secrets
     #[arg(long)]
     prune: bool,
-    /// Take documents that do not fit the schema of their collection, as an export may hold; of a backup they are
-    /// always taken
+    /// Accept documents that do not match the schema of their collection; always on for backups
     #[arg(long)]
     bypass_document_validation: bool,
     #[command(flatten)]
@@ -44,7 +51,7 @@ struct Source {
 }
 
 impl Source {
-    /// Sends the files; gives the answer and what was sent.
+    /// Sends the files. Returns the response and the merged files.
     fn send(
         &self,
         client: &Client,
@@ -52,6 +59,13 @@ impl Source {
         query: &[String],
     ) -> Result<(Api, Merged, Value), Failure> {
         let merged = Merged::read(&self.files, &self.passphrase, what)?;
+        if let (true, Some(name)) = (self.prune, merged.blank()) {
+            let cause = format!(
+                "{name} is empty, and --prune deletes all resources that are not in the files"
+            );
+            let hint = "did the program that should have written it fail? `{}` is a file without resources";
+            return Err(Failure::new(what, cause, hint));
+        }
         let mut query = query.to_vec();
         if self.prune {
             query.push("prune=true".to_owned());
@@ -59,22 +73,33 @@ impl Source {
         if self.bypass_document_validation || merged.is_restore() {
             query.push("bypass_document_validation=true".to_owned());
         }
-        let path = format!("/api/v1/apply?{}", query.join("&"));
-        let api = client.connection.open()?;
-        let answer = while_waiting(
-            &format!("{what}: {} resources to {}", merged.len(), api.base()),
-            || api.call(Method::POST, &path, Some(&merged.json)),
-        )?;
-        let answer = answer
-            .json()
-            .map_err(|problem| problem.of(what, HINT, |e| merged.place(e)))?;
-        warn(&answer);
+        let (api, answer) = send(client, what, &merged, &query)?;
         Ok((api, merged, answer))
     }
 }
 
-/// Does something, and says on a terminal that it goes on.
-fn while_waiting<T: Send>(what: &str, work: impl FnOnce() -> T + Send) -> T {
+/// Sends a bundle to `apply`.
+fn send(
+    client: &Client,
+    what: &str,
+    merged: &Merged,
+    query: &[String],
+) -> Result<(Api, Value), Failure> {
+    let path = format!("/api/v1/apply?{}", query.join("&"));
+    let api = client.connection.open()?;
+    let answer = while_waiting(
+        &format!("{what}: {} resources to {}", merged.len(), api.base()),
+        || api.call(Method::POST, &path, Some(&merged.json)),
+    )?;
+    let answer = answer
+        .json()
+        .map_err(|problem| problem.of(what, HINT, |e| merged.place(e)))?;
+    warn(&answer);
+    Ok((api, answer))
+}
+
+/// Runs `work`, and shows on a terminal that it is still running.
+pub(super) fn while_waiting<T: Send>(what: &str, work: impl FnOnce() -> T + Send) -> T {
     if !std::io::stderr().is_terminal() {
         return work();
     }
@@ -89,7 +114,7 @@ fn while_waiting<T: Send>(what: &str, work: impl FnOnce() -> T + Send) -> T {
                 let _ = std::io::stderr().flush();
             }
             if told {
-                // Back to the start of an empty line.
+                // Deletes the line.
                 eprint!("\r\x1b[K");
             }
         });
@@ -99,16 +124,24 @@ fn while_waiting<T: Send>(what: &str, work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
+/// The last line of a dry run.
+pub(super) fn dry_run_at(revision: &Value) -> String {
+    format!("nothing was changed: this is a dry run, at revision {revision}")
+}
+
 /// Arguments of `dgate apply`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Apply {
     #[command(flatten)]
     source: Source,
-    /// Check everything and show what would change, and change nothing
+    /// Validate and show the changes, without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Why, for the revision
-    #[arg(short, long, value_name = "TEXT")]
+    /// Start a rollout with the default steps instead; see `dgate rollout start`
+    #[arg(long, conflicts_with_all = ["dry_run", "prune", "bypass_document_validation"])]
+    rollout: bool,
+    /// Comment for the revision
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     message: Option<String>,
     #[command(flatten)]
     client: Client,
@@ -116,6 +149,10 @@ pub(in crate::cli) struct Apply {
 
 impl Apply {
     pub(super) fn run(&self) -> Result<(), Failure> {
+        if self.rollout {
+            let merged = Merged::read(&self.source.files, &self.source.passphrase, "apply")?;
+            return rollout::with_defaults(&self.client, &merged, self.message.as_deref());
+        }
         let mut query = Vec::new();
         if self.dry_run {
             query.push("dry_run=true".to_owned());
@@ -132,9 +169,7 @@ impl Apply {
             let list = changes::list(&answer["changes"], paint);
             match (list.is_empty(), self.dry_run) {
                 (true, _) => format!("nothing to change, revision {revision}\n"),
-                (_, true) => format!(
-                    "{list}nothing was changed: this is a dry run, at revision {revision}\n"
-                ),
+                (_, true) => format!("{list}{}\n", dry_run_at(revision)),
                 (_, false) => format!("{list}revision {revision}\n"),
             }
         };
@@ -147,17 +182,33 @@ impl Apply {
 
 /// Arguments of `dgate diff`.
 #[derive(clap::Args)]
+#[command(mut_arg("files", |files| files.required(false).required_unless_present("config")))]
 pub(in crate::cli) struct Diff {
     #[command(flatten)]
     source: Source,
+    /// Show what a reload (SIGHUP) of this configuration file would change
+    #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath,
+        conflicts_with_all = ["files", "prune", "bypass_document_validation"])]
+    config: Option<PathBuf>,
+    /// Exit with code 3 if there are differences
+    #[arg(long)]
+    exit_code: bool,
     #[command(flatten)]
     client: Client,
 }
 
 impl Diff {
-    pub(super) fn run(&self) -> Result<(), Failure> {
-        let dry_run = ["dry_run=true".to_owned()];
-        let (api, merged, mut answer) = self.source.send(&self.client, "diff", &dry_run)?;
+    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+        let mut query = vec!["dry_run=true".to_owned()];
+        let (api, merged, mut answer) = match &self.config {
+            None => self.source.send(&self.client, "diff", &query)?,
+            Some(config) => {
+                query.push("reload=true".to_owned());
+                let merged = Merged::of_config(config, "diff")?;
+                let (api, answer) = send(&self.client, "diff", &merged, &query)?;
+                (api, merged, answer)
+            }
+        };
         for change in answer["changes"].as_array_mut().into_iter().flatten() {
             complete(change, &api, &merged)?;
         }
@@ -166,17 +217,26 @@ impl Diff {
         if none && self.client.output.form == Form::Table && !self.client.output.quiet {
             note("nothing would change");
         }
-        Ok(self.client.output.show(&answer, |answer| {
+        let shown = self.client.output.show(&answer, |answer| {
             changes::detailed(&answer["changes"], paint)
-        })?)
+        });
+        let code = match self.exit_code && !none {
+            true => ExitCode::from(DIFFERENT),
+            false => ExitCode::SUCCESS,
+        };
+        match shown.map_err(Failure::from) {
+            // If the reader has closed the output, the exit code still applies.
+            Err(failure) if !failure.is_silent() => Err(failure),
+            _ => Ok(code),
+        }
     }
 }
 
-/// Adds what a resource is before and after a change, where the answer does not say so itself.
+/// Adds the resource before and after a change, if the response does not contain them.
 fn complete(change: &mut Value, api: &Api, merged: &Merged) -> Result<(), Failure> {
     let text = |name: &str| change[name].as_str().unwrap_or_default();
     let (op, key) = (text("op"), text("key").to_owned());
-    // A kind that this version does not know is shown without its fields.
+    // An unknown kind is shown without its fields.
     let Some(kind) = Kind::parse(text("kind")) else {
         return Ok(());
     };
@@ -195,8 +255,8 @@ fn complete(change: &mut Value, api: &Api, merged: &Merged) -> Result<(), Failur
     Ok(())
 }
 
-/// What a bundle declares under a key, in the form in which the gateway gives it out: without defaults, and without
-/// sensitive fields.
+/// The resource with this key in the bundle, in the format of the gateway's responses: without defaults and sensitive
+/// fields.
 fn declared(bundle: &Value, kind: Kind, key: &str) -> Value {
     let items = bundle[kind.plural()].as_array();
     let specs = items

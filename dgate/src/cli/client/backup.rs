@@ -1,8 +1,8 @@
-//! Backups that hold the sensitive fields: `dgate export --with-secrets`, and how `apply` and `diff` open one. The
-//! gateway seals them, so nothing sensitive is in clear on the way or in a file; `apply` opens them here.
+//! Backups with sensitive fields: `dgate export --with-secrets` creates them, and `apply` and `diff` read them. The
+//! gateway encrypts them, so sensitive data is never sent or stored in clear text. `apply` decrypts them here.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, IsTerminal, Read, Write};
+use std::fs::{self, OpenOptions};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -16,38 +16,36 @@ use super::failure::Failure;
 use super::http::Api;
 use super::output::print;
 use crate::config::Diagnostic;
-use crate::store::seal::{is_backup, open_with_passphrase};
+use crate::store::seal::open_with_passphrase;
 
 const VARIABLE: &str = "DGATE_BACKUP_PASSPHRASE";
 
-const HINT: &str = "DGATE_BACKUP_PASSPHRASE or --passphrase-file FILE gives it";
-
-/// More than the beginning by which a backup is known, with white space before it.
-const HEAD: usize = 64;
+const HINT: &str = "set it with DGATE_BACKUP_PASSPHRASE or --passphrase-file FILE";
 
 /// What a backup is sealed with.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(super) struct Passphrase {
-    /// The first line of this file is the passphrase of the backup; else $DGATE_BACKUP_PASSPHRASE is, or it is asked
-    /// for
+    /// Read the passphrase of the backup from the first line of this file, instead of $DGATE_BACKUP_PASSPHRASE or the
+    /// terminal
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     passphrase_file: Option<PathBuf>,
 }
 
 impl Passphrase {
-    /// The passphrase that opens a backup.
+    /// The passphrase of an existing backup.
     fn known(&self, what: &str) -> Result<Zeroizing<String>, Failure> {
         self.given(what)?
             .map_or_else(|| ask(what, "Passphrase of the backup: "), Ok)
     }
 
-    /// One for a new backup: asked for twice, since nobody can open it with another one.
+    /// The passphrase for a new backup. It has to be entered twice, because a typing error would make the backup
+    /// useless.
     fn fresh(&self, what: &str) -> Result<Zeroizing<String>, Failure> {
         if let Some(given) = self.given(what)? {
             return Ok(given);
         }
         let first = ask(what, "Passphrase for the backup: ")?;
-        if first != ask(what, "The same again: ")? {
+        if first != ask(what, "Repeat the passphrase: ")? {
             return Err(Failure::usage(what, "the two passphrases differ", HINT));
         }
         Ok(first)
@@ -73,11 +71,11 @@ impl Passphrase {
     }
 }
 
-/// Asks on the terminal, whatever stdin and stdout are; what is typed is not shown.
+/// Asks on the terminal, even if stdin and stdout are redirected. The input is not shown.
 fn ask(what: &str, prompt: &str) -> Result<Zeroizing<String>, Failure> {
     let text = rpassword::prompt_password(prompt).map(Zeroizing::new);
     let text = text.map_err(|_| {
-        let cause = "there is no terminal to ask for the passphrase on";
+        let cause = "cannot ask for the passphrase without a terminal";
         Failure::usage(what, cause, HINT)
     })?;
     match text.is_empty() {
@@ -86,7 +84,7 @@ fn ask(what: &str, prompt: &str) -> Result<Zeroizing<String>, Failure> {
     }
 }
 
-/// Lets the gateway seal a backup, and writes it to a file; `-` is stdout.
+/// Lets the gateway create an encrypted backup, and writes it to a file. `-` is stdout.
 pub(super) fn save(
     api: &Api,
     path: &Path,
@@ -96,7 +94,7 @@ pub(super) fn save(
     let what = "export --with-secrets";
     let to_stdout = path == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
-        let cause = "a backup is nothing to read on a terminal";
+        let cause = "a backup cannot be printed to a terminal";
         return Err(Failure::usage(what, cause, "name a file, or pipe it"));
     }
     let passphrase = passphrase.fresh(what)?;
@@ -106,12 +104,12 @@ pub(super) fn save(
     if to_stdout {
         return Ok(print(&sealed)?);
     }
-    let hint = "the backup was not written: is there room, and may you write there?";
+    let hint = "the backup was not written: check the free space and the permissions";
     write(path, sealed.as_bytes())
         .map_err(|e| Failure::new(what, format_args!("{}: {e}", path.display()), hint))?;
     if !quiet {
         print(&format!(
-            "sealed in {}, {} bytes: keep the passphrase elsewhere, nothing opens it without\n",
+            "encrypted backup in {}, {} bytes: keep the passphrase in another place, the backup cannot be read without it\n",
             path.display(),
             sealed.len()
         ))?;
@@ -119,9 +117,9 @@ pub(super) fn save(
     Ok(())
 }
 
-/// Replaces a file once the new one is on the disk: a backup that fails costs nobody the last one.
+/// Replaces a file only after the new one is on disk, so that a failed backup does not destroy the last one.
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // A pipe or a device has nothing to replace.
+    // Pipes and devices are written directly.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return OpenOptions::new().write(true).open(path)?.write_all(bytes);
     }
@@ -146,33 +144,23 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     renamed
 }
 
-/// The sealed text, if a file is a backup. One that cannot be read is left to whoever reads it as a bundle.
-pub(in crate::cli) fn sealed(path: &Path) -> Option<String> {
-    let mut file = File::open(path).ok()?;
-    let mut text = Vec::new();
-    let head = (&mut file).take(HEAD as u64).read_to_end(&mut text);
-    if head.is_err() || !is_backup(&text) {
-        return None;
-    }
-    file.read_to_end(&mut text).ok()?;
-    String::from_utf8(text).ok()
-}
-
-/// Opens a backup: the bundle in it.
+/// Decrypts a backup and returns its bundle.
 pub(super) fn open(
     path: &Path,
-    sealed: &str,
+    sealed: &[u8],
     passphrase: &Passphrase,
     what: &str,
 ) -> Result<Value, Failure> {
     let what = format!("{what}: {}", name(path));
     let known = passphrase.known(&what)?;
-    let opened = open_with_passphrase(known.as_bytes(), sealed).map_err(|e| {
-        let hint = "the passphrase is the one that `dgate export --with-secrets` was given";
+    // Invalid UTF-8 means that the backup is damaged. Decryption then fails.
+    let sealed = String::from_utf8_lossy(sealed);
+    let opened = open_with_passphrase(known.as_bytes(), &sealed).map_err(|e| {
+        let hint = "use the passphrase of the `dgate export --with-secrets` command";
         Failure::new(&what, e, hint)
     })?;
     serde_json::from_slice(&opened).map_err(|_| {
         let hint = "was it made by a later release of dgate?";
-        Failure::new(&what, "what the backup holds is no bundle", hint)
+        Failure::new(&what, "the backup contains no valid bundle", hint)
     })
 }

@@ -1,8 +1,8 @@
-//! Files of bundles, merged into one changeset: lists of a kind are joined, and an error of the Admin API is led back
-//! to the place in the file that it is about.
+//! Merges bundle files into one changeset by joining their lists. Errors of the Admin API are mapped back to the
+//! positions in the files.
 
 use std::collections::HashMap;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value as Json};
@@ -10,34 +10,36 @@ use serde_json::{Map, Value as Json};
 use super::backup::{self, Passphrase};
 use super::failure::Failure;
 use crate::config::{
-    self, ConfigError, Diagnostic, Environment, Files, Format, Node, Span, Value, join, steps,
+    self, ConfigError, Diagnostic, Environment, Files, Node, Span, Value, join, steps,
 };
 use crate::resource::{Kind, read_bundle};
 use crate::store::seal::is_backup;
 
-/// What `stdin` is called in messages; relative names of files in it are taken from the working directory.
+/// The name of stdin in messages. Relative file names in its text refer to the working directory.
 const STDIN: &str = "stdin";
 
-/// Some files as one bundle.
+/// Several files merged into one bundle.
 #[derive(Debug)]
 pub(super) struct Merged {
     parts: Vec<Part>,
-    /// The bundle, as it is sent.
+    /// The bundle as it is sent.
     pub(super) json: Json,
-    /// Where each item came from: the part, and its pointer there. By the pointer in [`Self::json`].
+    /// The origin of each item: the index of its part and the pointer there. The keys are pointers into [`Self::json`].
     origins: HashMap<String, (usize, String)>,
 }
 
 #[derive(Debug)]
 struct Part {
     name: String,
+    /// The text of the file, to find positions inside multi-line values.
+    text: String,
     bundle: Node,
     files: Files,
-    /// It was a backup.
+    /// Whether it was a backup.
     restored: bool,
 }
 
-/// The file that a path stands for: `-` is stdin.
+/// The file for a path. `-` is stdin.
 pub(super) fn source(path: &Path) -> PathBuf {
     if path == Path::new("-") {
         PathBuf::from(STDIN)
@@ -46,49 +48,42 @@ pub(super) fn source(path: &Path) -> PathBuf {
     }
 }
 
-/// What a file is called in messages.
+/// The name of a file in messages.
 pub(super) fn name(path: &Path) -> String {
     source(path).display().to_string()
 }
 
 /// Reads a file, or stdin for `-`.
 pub(super) fn read(path: &Path) -> Result<Node, ConfigError> {
-    match stdin_of(path)? {
-        Some(text) => parsed(path, &text),
-        None => read_file(path),
-    }
+    tree_of(path, &bytes_of(path)?)
 }
 
-/// Reads a file that is not stdin.
-fn read_file(path: &Path) -> Result<Node, ConfigError> {
-    if let Some("ts" | "js" | "mts" | "mjs") = path.extension().and_then(|e| e.to_str()) {
-        let detail = "a module is no YAML: `dgate put module NAME source=@FILE` takes its source, and a bundle names it in \
-             `source_file`";
-        let found = Diagnostic::new("", Span::NONE, detail);
-        return Err(ConfigError::invalid(Some(path), vec![found]));
-    }
-    config::read(path)
-}
-
-/// All of stdin, if that is what a path stands for.
-fn stdin_of(path: &Path) -> Result<Option<String>, ConfigError> {
+/// The content of a file, or of stdin for `-`. It is read only once, because a pipe provides its text only to the first
+/// reader.
+fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
     if path != Path::new("-") {
-        return Ok(None);
+        return config::bytes_of(path);
     }
-    let text = io::read_to_string(io::stdin()).map_err(|error| ConfigError::Read {
+    let mut bytes = Vec::new();
+    let read = io::stdin().read_to_end(&mut bytes);
+    read.map_err(|error| ConfigError::Read {
         path: source(path),
         source: error,
     })?;
-    Ok(Some(text))
+    Ok(bytes)
 }
 
-fn parsed(path: &Path, text: &str) -> Result<Node, ConfigError> {
-    // JSON is YAML.
-    config::parse(text, Format::Yaml)
-        .map_err(|errors| ConfigError::invalid(Some(&source(path)), errors))
+fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
+    if let Some("ts" | "js" | "mts" | "mjs") = path.extension().and_then(|e| e.to_str()) {
+        let detail = "a module is not YAML: `dgate put module NAME source=@FILE` takes its source, and a bundle names it \
+             in `source_file`";
+        let found = Diagnostic::new("", Span::NONE, detail);
+        return Err(ConfigError::invalid(Some(path), vec![found]));
+    }
+    config::tree_of(&source(path), bytes)
 }
 
-/// Files that cannot be read (1) or that are wrong (78), as a failure of `what`.
+/// Converts errors of files into a failure of `what`. The exit code is 1 for unreadable files and 78 for invalid ones.
 pub(super) fn unread(what: &str, errors: &[ConfigError]) -> Failure {
     if let [ConfigError::Read { .. }] = errors {
         return Failure::new(what, &errors[0], "-f names a file, or `-` for stdin");
@@ -100,7 +95,7 @@ pub(super) fn unread(what: &str, errors: &[ConfigError]) -> Failure {
 }
 
 impl Merged {
-    /// Reads bundles, the `resources` of whole configuration files, and backups, and merges them.
+    /// Reads and merges bundles, the `resources` of configuration files, and backups.
     pub(super) fn read(
         paths: &[PathBuf],
         passphrase: &Passphrase,
@@ -109,23 +104,23 @@ impl Merged {
         let environment = Environment::of_process();
         let (mut parts, mut errors) = (Vec::new(), Vec::new());
         for path in paths {
-            // `-` is read once: a backup and a bundle may both come that way.
-            let stdin = stdin_of(path).map_err(|error| unread(what, &[error]))?;
-            let sealed = match &stdin {
-                Some(text) => is_backup(text.as_bytes()).then(|| text.clone()),
-                None => backup::sealed(path),
+            let bytes = match bytes_of(path) {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
             };
-            if let Some(sealed) = sealed {
-                let bundle = backup::open(path, &sealed, passphrase, what)?;
+            if is_backup(&bytes) {
+                let bundle = backup::open(path, &bytes, passphrase, what)?;
                 parts.push(Part::restored(path, &bundle));
                 continue;
             }
-            let tree = match stdin {
-                Some(text) => parsed(path, &text),
-                None => read_file(path),
-            };
-            match tree.and_then(|tree| Part::new(path, tree, &environment)) {
-                Ok(part) => parts.push(part),
+            match tree_of(path, &bytes).and_then(|tree| Part::new(path, tree, &environment)) {
+                Ok(part) => parts.push(Part {
+                    text: String::from_utf8(bytes).unwrap_or_default(),
+                    ..part
+                }),
                 Err(error) => errors.push(error),
             }
         }
@@ -133,6 +128,25 @@ impl Merged {
             return Err(unread(what, &errors));
         }
         Self::of(parts).map_err(|errors| unread(what, &errors))
+    }
+
+    /// Reads a configuration file as the gateway does: without `resources` it declares none.
+    pub(super) fn of_config(path: &Path, what: &str) -> Result<Self, Failure> {
+        let read = || {
+            let bytes = bytes_of(path)?;
+            let tree = tree_of(path, &bytes)?;
+            let loaded = config::check(path, tree, &Environment::of_process())?;
+            let nothing = || Node::new(Value::Map(Vec::new()));
+            Ok(Part {
+                name: name(path),
+                text: String::from_utf8(bytes).unwrap_or_default(),
+                bundle: loaded.resources.unwrap_or_else(nothing),
+                files: loaded.files,
+                restored: false,
+            })
+        };
+        let part = read().map_err(|error| unread(what, &[error]))?;
+        Self::of(vec![part]).map_err(|errors| unread(what, &errors))
     }
 
     fn of(parts: Vec<Part>) -> Result<Self, Vec<ConfigError>> {
@@ -157,7 +171,7 @@ impl Merged {
                     list.push(item.to_json());
                 }
             }
-            // It cannot be sent: what else is wrong with it is told here.
+            // An invalid file is not sent, so all its errors are reported here.
             if let Some(found) = wrong.then(|| read_bundle(&part.bundle).err()).flatten() {
                 errors.push(ConfigError::invalid(Some(Path::new(&part.name)), found));
             }
@@ -173,17 +187,23 @@ impl Merged {
         }
     }
 
-    /// How many resources there are.
+    /// Number of resources.
     pub(super) fn len(&self) -> usize {
         self.origins.len()
     }
 
-    /// Whether a backup is in it.
+    /// The name of a file that is completely empty, without even a comment.
+    pub(super) fn blank(&self) -> Option<&str> {
+        let blank = |part: &&Part| !part.restored && part.text.trim().is_empty();
+        self.parts.iter().find(blank).map(|part| &*part.name)
+    }
+
+    /// Whether one of the files is a backup.
     pub(super) fn is_restore(&self) -> bool {
         self.parts.iter().any(|part| part.restored)
     }
 
-    /// An error of the Admin API as a line: `file:line:col: detail`, as far as the place is known.
+    /// Formats an error of the Admin API as `file:line:col: detail`. The position is omitted if it is unknown.
     pub(super) fn place(&self, error: &Diagnostic) -> String {
         let detail = self.with_places(&error.detail);
         match self.find(&error.pointer) {
@@ -196,7 +216,7 @@ impl Merged {
         }
     }
 
-    /// The part and the pointer there, for a pointer into the merged bundle.
+    /// The part and the pointer in it, for a pointer into the merged bundle.
     fn find(&self, pointer: &str) -> Option<(&Part, String)> {
         let mut steps = steps(pointer);
         let list = join("", &steps.next()?);
@@ -210,7 +230,7 @@ impl Merged {
         Some((self.parts.get(*part)?, format!("{found}{rest}")))
     }
 
-    /// Pointers that a message names (`first at /services/0`) as places.
+    /// Replaces pointers in a message (`first at /services/0`) with positions.
     fn with_places(&self, detail: &str) -> String {
         let place = |word: &str| {
             let (part, pointer) = self.origins.get(word)?;
@@ -225,9 +245,9 @@ impl Merged {
     }
 }
 
-/// What is said of a `version` beside lists of resources.
-const HALF_A_CONFIGURATION: &str = "unknown field `version`: it begins a configuration file, whose resources stand \
-    under `resources`; move them there, or leave it out";
+/// The error for a `version` beside lists of resources.
+const HALF_A_CONFIGURATION: &str = "unknown field `version`: it belongs to a configuration file, where resources are \
+    under `resources`: move them there, or remove `version`";
 
 impl Part {
     fn new(path: &Path, tree: Node, environment: &Environment) -> Result<Self, ConfigError> {
@@ -238,7 +258,7 @@ impl Part {
         let bundle = match &tree.value {
             Value::Null => Node::new(Value::Map(Vec::new())),
             Value::Map(_) if config::looks_like_bundle(&tree) => tree,
-            // A whole configuration: what else is in it is the gateway's own.
+            // In a configuration file, only `resources` is a bundle. The other fields are settings of the gateway.
             Value::Map(entries) if tree.get("resources").is_some() || is_config(entries) => {
                 match tree.get("resources") {
                     Some(bundle) if bundle.value != Value::Null => bundle.clone(),
@@ -251,28 +271,28 @@ impl Part {
         let (bundle, files) = config::bundle(&source(path), bundle, environment)?;
         Ok(Self {
             name: name(path),
+            text: String::new(),
             bundle,
             files,
             restored: false,
         })
     }
 
-    /// What was in a backup is as the gateway gave it out: no variables, and no files.
+    /// The bundle of a backup, without processing of variables and file references.
     fn restored(path: &Path, bundle: &Json) -> Self {
         Self {
             name: name(path),
+            text: String::new(),
             bundle: Node::from_json(bundle),
             files: Files::new(),
             restored: true,
         }
     }
 
-    /// A place within a text of the bundle, as a place in the file.
+    /// The position in the file for a position in a value of the bundle.
     fn place_in(&self, pointer: &str, at: Span) -> Option<Span> {
         let node = self.bundle.at(pointer)?;
-        // Read once more, and only for an error: stdin cannot be.
-        let text = std::fs::read_to_string(&self.name).ok()?;
-        config::place_in(&text, node.span, node.as_str()?, at)
+        config::place_in(&self.text, node.span, node.as_str()?, at)
     }
 
     fn line(&self, pointer: &str, detail: &str) -> String {
@@ -289,7 +309,7 @@ impl Part {
             }
         }
         let found = self.bundle.diagnose(pointer, detail);
-        // What is not known is best shown by its name.
+        // For an unknown field, the position of its name.
         let key = pointer.rsplit_once('/').and_then(|(above, _)| {
             let last = steps(pointer).last()?;
             self.bundle.at(above)?.entry(&last)?.0.span.known()
@@ -302,7 +322,7 @@ impl Part {
     }
 }
 
-/// A place that a message begins with, after the name of the module whose source it is in: `module `a/b`: 2:9: what`.
+/// The position at the start of a message, after the name of the module that contains it: `module `a/b`: 2:9: what`.
 fn within(detail: &str) -> Option<(Span, &str)> {
     let rest = match detail.strip_prefix("module `") {
         Some(named) => named.split_once("`: ")?.1,
@@ -313,7 +333,7 @@ fn within(detail: &str) -> Option<(Span, &str)> {
     Some((Span::new(line.parse().ok()?, col.parse().ok()?), what))
 }
 
-/// Whether a map has keys that only a configuration has, and none that only a bundle has.
+/// Whether a map has keys that only configuration files have, and none that only bundles have.
 fn is_config(entries: &[(config::Key, Node)]) -> bool {
     let has = |known: fn(&str) -> bool| entries.iter().any(|(key, _)| known(&key.text));
     has(|key| matches!(key, "version" | "proxy" | "admin"))
@@ -323,6 +343,7 @@ fn is_config(entries: &[(config::Key, Node)]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Format;
     use serde_json::json;
 
     fn part(name: &str, text: &str) -> Part {
@@ -337,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_a_kind_are_joined() {
+    fn joins_lists_of_the_same_kind() {
         let wanted = json!({
             "services": [{"name": "a", "urls": []}, {"name": "b", "urls": ["x"], "nmae": 1}], "routes": [],
         });
@@ -346,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_led_back_to_their_files() {
+    fn maps_errors_to_their_files() {
         let merged = merged();
         for (pointer, detail, line) in [
             ("/services/0/urls", "too few", "a.yaml:3:11: too few"),
@@ -372,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn places_in_sources_are_read_from_messages() {
+    fn parses_source_positions_in_messages() {
         let at = Span::new(2, 9);
         assert_eq!(within("module `a/b`: 2:9: no: x"), Some((at, "no: x")));
         assert_eq!(within("2:9: no"), Some((at, "no")));
@@ -382,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_and_what_declares_nothing_is_refused() {
+    fn rejects_invalid_bundles_and_files_without_resources() {
         assert!(Merged::of(vec![part("a.yaml", "services: {}")]).is_err());
         let environment = Environment::of_process();
         for text in ["version: 1\nproxy: {}\n", "- a\n", "text\n"] {

@@ -1,4 +1,4 @@
-//! Changes as people read them: `+` for what is new, `-` for what goes, `~` for what becomes another.
+//! Formats changes for people: `+` for created, `-` for deleted and `~` for changed resources.
 
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
@@ -6,21 +6,21 @@ use similar::{ChangeTag, TextDiff};
 use super::output::{Paint, harmless};
 use crate::config::to_yaml;
 
-/// Lines around a change that show where it is.
+/// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;
 
-/// One line for each change.
+/// Formats each change as one line.
 pub(super) fn list(changes: &Value, paint: Paint) -> String {
     let changes = changes.as_array().into_iter().flatten();
     changes.map(|change| headline(change, paint)).collect()
 }
 
-/// The same, each with the lines of its fields that differ.
+/// Like [`list`], with the changed lines of each resource.
 pub(super) fn detailed(changes: &Value, paint: Paint) -> String {
     let mut text = String::new();
     for change in changes.as_array().into_iter().flatten() {
         text += &headline(change, paint);
-        // Of what goes, the name says all that a reader needs.
+        // For a deleted resource, its name is sufficient.
         if change["op"] != "delete" {
             text += &lines(&change["before"], &change["after"], paint);
         }
@@ -43,7 +43,7 @@ fn headline(change: &Value, paint: Paint) -> String {
     format!("{}\n", paint.change(sign, &line))
 }
 
-/// The lines that differ, of two values as YAML.
+/// The lines that differ between two values in YAML.
 fn lines(before: &Value, after: &Value, paint: Paint) -> String {
     let yaml = |value: &Value| {
         if value.is_null() {
@@ -85,7 +85,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_diff_shows_what_is_new_what_goes_and_what_differs() {
+    fn diff_shows_created_deleted_and_changed_resources() {
         let changes = json!([
             {"op": "create", "kind": "service", "key": "a/new", "before": null, "after": {"name": "new"}},
             {"op": "update", "kind": "module", "key": "a/m",
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn without_fields_there_is_only_the_headline() {
+    fn changes_without_fields_have_one_line() {
         let changes = json!([{"op": "update", "kind": "gizmo", "key": "a/b"}]);
         assert_eq!(detailed(&changes, Paint::NONE), "~ gizmo a/b\n");
     }

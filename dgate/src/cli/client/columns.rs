@@ -1,11 +1,11 @@
-//! What tables of resources show: the key, the fields that tell most about a kind, and who wrote it last.
+//! The columns for tables of resources: the key, the most important fields of the kind, and the last change.
 
 use serde_json::Value;
 
 use super::table::{Table, plain, time};
 use crate::resource::Kind;
 
-/// The fields that tell most, by kind.
+/// The most important fields of a kind.
 fn telling(kind: Kind) -> Option<&'static [&'static str]> {
     Some(match kind.singular() {
         "namespace" => &["tags", "plugins"],
@@ -21,7 +21,7 @@ fn telling(kind: Kind) -> Option<&'static [&'static str]> {
     })
 }
 
-/// The names of a resource, outermost first.
+/// The parts of a resource's key, outermost first.
 fn names(kind: Kind) -> &'static [&'static str] {
     match kind.singular() {
         "namespace" => &["name"],
@@ -30,13 +30,13 @@ fn names(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// A table of resources; nothing when there are none.
+/// A table of resources. Empty if there are none.
 pub(super) fn table(kind: Kind, items: &[Value]) -> String {
     let names = names(kind);
     let telling = telling(kind).unwrap_or(&["tags"]);
     let mut head = names.to_vec();
     head.extend(telling);
-    // What wrote a document is no revision: its version is there already.
+    // Documents are not part of revisions, and their version is already a column.
     head.extend((kind != Kind::Document).then_some("revision"));
     head.push("updated");
     let mut table = Table::new(head.clone());
@@ -44,7 +44,7 @@ pub(super) fn table(kind: Kind, items: &[Value]) -> String {
         let cell = |field: &&str| match *field {
             "updated" => time(&item["updated_at"]),
             "expires_at" => time(&item["expires_at"]),
-            // A text of many lines is none for a cell.
+            // Only the number of lines, because a source does not fit into a cell.
             "source" => match item["source"].as_str() {
                 Some(source) => format!("{} lines", source.lines().count()),
                 None => String::new(),
@@ -67,7 +67,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_table_has_the_key_and_the_telling_fields() {
+    fn tables_show_the_key_and_the_main_fields() {
         let route = json!({
             "namespace": "a", "name": "r", "paths": ["/x", "/y"], "service": "s", "revision": 3,
             "created_at": "2026-01-31T12:00:00Z", "updated_at": "2026-01-31T12:00:00.5Z",

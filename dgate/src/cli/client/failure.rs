@@ -1,5 +1,4 @@
-//! Why a client command did not do what it was asked for: `dgate: <what>: <cause>`, a line for each further detail,
-//! and a hint, all on stderr.
+//! Errors of client commands. They print `dgate: <what>: <cause>`, one line per detail, and a hint to stderr.
 
 use std::io;
 use std::process::ExitCode;
@@ -7,13 +6,18 @@ use std::process::ExitCode;
 use http::StatusCode;
 use serde_json::Value;
 
+use super::output::harmless_lines;
 use crate::cli::INVALID;
 use crate::config::Diagnostic;
 
-/// Exit code of wrong usage, as clap has it.
+/// The exit code of clap for wrong usage.
 pub(super) const USAGE: u8 = 2;
 
-/// What a command says when it ends early.
+/// The hint if the response to a change was lost, so that its result is unknown.
+pub(super) const PERHAPS_DONE: &str =
+    "the change may have been applied anyway: check with `dgate revisions` and `dgate get`";
+
+/// The output of a command that failed.
 #[derive(Debug)]
 pub(in crate::cli) struct Failure {
     text: String,
@@ -36,7 +40,7 @@ impl Failure {
         }
     }
 
-    /// Arguments that cannot be meant.
+    /// Wrong arguments.
     pub(super) fn usage(
         what: impl std::fmt::Display,
         cause: impl std::fmt::Display,
@@ -48,7 +52,7 @@ impl Failure {
         }
     }
 
-    /// Files that are wrong.
+    /// Invalid files.
     pub(super) fn invalid(what: impl std::fmt::Display, lines: Vec<String>) -> Self {
         let cause = match lines.len() {
             1 => "the input is invalid".to_owned(),
@@ -61,7 +65,7 @@ impl Failure {
         }
     }
 
-    /// The same with another hint.
+    /// Replaces the hint.
     pub(super) fn hinting(self, hint: &str) -> Self {
         Self {
             hint: hint.to_owned(),
@@ -69,24 +73,29 @@ impl Failure {
         }
     }
 
-    /// Says it and gives the exit code.
+    /// Whether the only problem is that the reader has closed the output.
+    pub(super) fn is_silent(&self) -> bool {
+        self.code == 0
+    }
+
+    /// Prints the failure and returns the exit code.
     pub(in crate::cli) fn report(&self) -> ExitCode {
-        if self.code == 0 {
+        if self.is_silent() {
             return ExitCode::SUCCESS;
         }
-        eprintln!("dgate: {}", self.text);
+        eprintln!("dgate: {}", harmless_lines(&self.text));
         for line in &self.lines {
-            eprintln!("{line}");
+            eprintln!("{}", harmless_lines(line));
         }
-        eprintln!("hint: {}", self.hint);
+        eprintln!("hint: {}", harmless_lines(&self.hint));
         ExitCode::from(self.code)
     }
 }
 
 impl From<io::Error> for Failure {
-    /// stdout cannot be written. A reader that has seen enough (`| head`) is no failure.
+    /// An error while writing to stdout. If the reader has closed it (`| head`), that is not a failure.
     fn from(error: io::Error) -> Self {
-        let mut failure = Self::new("stdout", &error, "what reads the output has a problem");
+        let mut failure = Self::new("stdout", &error, "cannot write the output");
         if error.kind() == io::ErrorKind::BrokenPipe {
             failure.code = 0;
         }
@@ -94,16 +103,20 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// How the Admin API said no: a problem document (RFC 9457), as far as the answer is one.
+/// An error response of the Admin API: a problem document (RFC 9457), or another response.
 #[derive(Debug)]
 pub(in crate::cli) struct Problem {
     pub(super) status: StatusCode,
     code: String,
     detail: String,
     errors: Vec<Diagnostic>,
-    /// Key and kind of each.
+    /// Key and kind of each resource.
     referrers: Vec<(String, String)>,
     retry_after: Option<String>,
+    /// Whether the request may have changed something.
+    is_write: bool,
+    /// Whether the response came from another server with a success status.
+    is_foreign: bool,
 }
 
 impl Problem {
@@ -125,7 +138,7 @@ impl Problem {
             detail = text(&json["title"]);
         }
         if detail.is_empty() {
-            detail = format!("the answer is {status}");
+            detail = format!("the response is {status}");
         }
         Self {
             status,
@@ -134,34 +147,63 @@ impl Problem {
             errors: errors.collect(),
             referrers: referrers.collect(),
             retry_after,
+            is_write: false,
+            is_foreign: false,
         }
     }
 
-    /// A gateway without the call that was asked for.
+    /// Adds whether the request was a write, and whether the response came from a gateway.
+    pub(super) fn about(mut self, is_write: bool, from_gateway: bool) -> Self {
+        self.is_write = is_write;
+        self.is_foreign = self.status.is_success() && !from_gateway;
+        if self.is_foreign {
+            self.detail = format!("the response is {}, but not from a gateway", self.status);
+        }
+        self
+    }
+
+    /// Whether the response came from another server.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.is_foreign
+    }
+
+    /// A proxy in between timed out, or the gateway failed. The change may have been applied.
+    fn is_uncertain(&self) -> bool {
+        let unavailable = self.status == StatusCode::SERVICE_UNAVAILABLE && !self.code.is_empty();
+        self.is_write && self.status.is_server_error() && !unavailable
+    }
+
+    /// Whether the gateway does not know the endpoint.
     pub(super) fn is_unknown_call(&self) -> bool {
         self.status == StatusCode::METHOD_NOT_ALLOWED
             || self.status == StatusCode::NOT_FOUND && self.code != "not_found"
     }
 
-    /// Whether something is in the way that still refers to what would go, or is in it.
+    /// Whether other resources refer to the resource to be deleted, or belong to it.
     pub(super) fn is_referenced(&self) -> bool {
         !self.referrers.is_empty()
     }
 
-    /// Whether a namespace is not there.
+    /// Whether a namespace does not exist.
     pub(super) fn names_namespace(&self) -> bool {
         self.errors.iter().any(|e| e.pointer == "/namespace")
     }
 
-    /// Whether a value is not of the type that its field has.
-    pub(super) fn expects_another_type(&self) -> bool {
-        self.errors
-            .iter()
-            .any(|e| e.detail.starts_with("expected "))
+    /// Whether a map or a list was expected instead of the given value.
+    pub(super) fn expects_more(&self) -> bool {
+        let more = ["expected a map", "expected a list"];
+        let mut details = self.errors.iter().map(|error| &error.detail);
+        details.any(|detail| more.iter().any(|more| detail.starts_with(more)))
     }
 
-    /// As a failure of `what`, which `hint` tells what to do about when nothing more certain is known. Each error is
-    /// shown as `place` says.
+    /// Whether there is an error in the value of this field.
+    pub(super) fn is_about(&self, field: &str) -> bool {
+        let pointer = crate::config::join("", field);
+        self.errors.iter().any(|e| e.pointer == pointer)
+    }
+
+    /// Converts the problem into a failure of `what`. `hint` is used if there is no better one. `place` formats each
+    /// error.
     pub(in crate::cli) fn of(
         self,
         what: impl std::fmt::Display,
@@ -171,46 +213,50 @@ impl Problem {
         let mut hint = hint.into();
         let mut code = 1;
         match self.status {
+            _ if self.is_foreign => {
+                "--admin or DGATE_ADMIN_API must be the address of a gateway's Admin API; is there a login page in front of it?"
+                    .clone_into(&mut hint);
+            }
+            _ if self.is_uncertain() => PERHAPS_DONE.clone_into(&mut hint),
             StatusCode::UNAUTHORIZED => {
-                "--auth USER:PASSWORD or --key KEY (DGATE_ADMIN_AUTH, DGATE_ADMIN_KEY) say who you are; what was \
-                 given, if anything, is wrong"
+                "use --auth USER:PASSWORD or --key KEY (DGATE_ADMIN_AUTH, DGATE_ADMIN_KEY); if you did, the credentials are wrong"
                     .clone_into(&mut hint);
             }
             StatusCode::FORBIDDEN if self.code == "cross_origin" => {
-                "without admin.auth it answers for an IP address or localhost only: use one in --admin"
+                "without admin.auth, the host in --admin must be an IP address or localhost"
                     .clone_into(&mut hint);
             }
             StatusCode::FORBIDDEN => {
-                "this Admin API refuses it: see admin.allow and admin.watch_only in the gateway's configuration"
+                "this Admin API rejects the request: see admin.allow and admin.watch_only in the gateway's configuration"
                     .clone_into(&mut hint);
             }
             StatusCode::PAYLOAD_TOO_LARGE => {
-                "admin.max_body of the gateway's configuration says how much it takes; DGATE_ADMIN__MAX_BODY=64MiB raises it from its start on"
+                "increase admin.max_body in the gateway's configuration, or start it with DGATE_ADMIN__MAX_BODY=64MiB"
                     .clone_into(&mut hint);
             }
             StatusCode::SERVICE_UNAVAILABLE => {
                 hint = match &self.retry_after {
                     Some(seconds) => {
-                        format!("try again in {seconds} s; `dgate healthcheck` says more")
+                        format!("try again in {seconds} s; `dgate healthcheck` shows more")
                     }
-                    None => "try again; `dgate healthcheck` says more".to_owned(),
+                    None => "try again; `dgate healthcheck` shows more".to_owned(),
                 };
             }
             StatusCode::UNPROCESSABLE_ENTITY | StatusCode::BAD_REQUEST => code = INVALID,
             StatusCode::CONFLICT if !self.referrers.is_empty() => {
-                "delete these first, or change them; --cascade deletes a namespace or a collection with all it holds"
+                "delete these first, or change them; --cascade deletes a namespace or a collection with everything in it"
                     .clone_into(&mut hint);
             }
-            // Two that exclude each other are an invalid configuration; a state that has moved on is none.
+            // Conflicting resources make the configuration invalid. A state that has changed in the meantime does not.
             StatusCode::CONFLICT if !self.errors.is_empty() => code = INVALID,
             _ if self.is_unknown_call() => {
-                "is --admin the address of a gateway's Admin API, and of a version that has this call?"
+                "is --admin the address of a gateway's Admin API, and does its version support this request?"
                     .clone_into(&mut hint);
             }
             _ => {}
         }
         let mut lines: Vec<_> = self.errors.iter().map(place).collect();
-        // What the message names already need not be said twice.
+        // Does not repeat names that the message already contains.
         let unsaid = |(key, _): &(String, String)| !self.detail.contains(key.as_str());
         let referrers = self.referrers.iter().filter(|r| unsaid(r));
         lines.extend(referrers.map(|(key, kind)| format!("  {kind} {key}")));
@@ -227,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_becomes_a_failure_with_its_errors_and_exit_code() {
+    fn converts_problems_to_failures_with_exit_codes() {
         let body = br#"{"detail": "the input is invalid", "code": "invalid", "errors": [{"pointer": "/urls", "detail": "wrong"}]}"#;
         let problem = Problem::read(StatusCode::UNPROCESSABLE_ENTITY, None, body);
         let failure = problem.of("put service x", "do better", |d| d.to_string());
@@ -237,16 +283,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_problem_document_says_its_status() {
+    fn other_responses_report_their_status() {
         let problem = Problem::read(StatusCode::NOT_FOUND, None, b"<html>");
         let failure = problem.of("stats", "", |d| d.to_string());
-        assert_eq!(failure.text, "stats: the answer is 404 Not Found");
+        assert_eq!(failure.text, "stats: the response is 404 Not Found");
         assert!(failure.hint.contains("--admin"), "{failure:?}");
         assert_eq!(failure.code, 1);
     }
 
     #[test]
-    fn a_reader_that_has_seen_enough_is_no_failure() {
+    fn closed_output_is_not_a_failure() {
         let failure = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
         assert_eq!(failure.code, 0);
     }

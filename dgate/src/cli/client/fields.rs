@@ -1,33 +1,37 @@
-//! Fields on the command line, as httpie has them: `name=text`, `name:=json`, `name=@file` for the text of a file,
-//! `name:=@file` for the JSON in one. A dot in the name goes a level down: `timeouts.request=5s`.
+//! Fields on the command line, as in httpie: `name=text`, `name:=json`, `name=@file` for the text of a file, and
+//! `name:=@file` for a JSON file. A dot in the name selects a nested field: `timeouts.request=5s`.
+//!
+//! `name=text` is converted to the type in the field's schema. If that is not a string, the text may be a number,
+//! `true` or `false`, or a list with commas.
 
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
 use super::failure::Failure;
+use crate::config::{below, items, types};
 
 const HINT: &str =
     "fields are name=text, name:=json, name=@file or name:=@file; `\\.` is a dot in a name";
 
-/// Sets the fields in `body`, later ones over earlier ones.
-pub(super) fn set(body: &mut Value, fields: &[String]) -> Result<(), Failure> {
+/// Sets the fields in `body`, whose schema is `schema`. Later fields replace earlier ones.
+pub(super) fn set(body: &mut Value, fields: &[String], schema: &Value) -> Result<(), Failure> {
     for field in fields {
-        let (name, value) = read(field)?;
+        let (name, value) = read(field, schema)?;
         if !put(body, &name, value) {
             let what = format!("field `{}`", shown(field));
-            let cause = "what it is a field of has a value already that holds none";
+            let cause = "its parent field already has a value that is not a map";
             return Err(Failure::usage(what, cause, HINT));
         }
     }
     Ok(())
 }
 
-fn read(field: &str) -> Result<(Vec<String>, Value), Failure> {
+fn read(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Failure> {
     let wrong =
         |cause: String| Failure::usage(format_args!("field `{}`", shown(field)), cause, HINT);
     let Some((name, text)) = field.split_once('=') else {
-        return Err(wrong("there is no `=` in it".to_owned()));
+        return Err(wrong("`=` is missing".to_owned()));
     };
     let (name, json) = match name.strip_suffix(':') {
         Some(name) => (name, true),
@@ -38,13 +42,18 @@ fn read(field: &str) -> Result<(Vec<String>, Value), Failure> {
         return Err(wrong("the name is empty".to_owned()));
     }
     let file = text.strip_prefix('@');
+    if !json && file.is_none() {
+        let steps: Vec<&str> = path.iter().map(String::as_str).collect();
+        let value = meant(text, below(schema, &steps), schema);
+        return Ok((path, value));
+    }
     let text = match file {
         None => text.to_owned(),
         Some(file) => read_text(file).map_err(|e| {
             Failure::new(
                 format_args!("field `{name}`"),
                 format_args!("{file}: {e}"),
-                "after `@` is the name of a file with text; `:=\"@text\"` is a text that begins so",
+                "`@` must be followed by the name of a text file; write `:=\"@text\"` for a text that starts with `@`",
             )
         })?,
     };
@@ -60,15 +69,56 @@ fn read(field: &str) -> Result<(Vec<String>, Value), Failure> {
     Ok((path, value))
 }
 
-/// The name alone, so that no message repeats a secret.
+/// Converts a text to the type of its field. If that is not possible, it stays a text, and the gateway's error explains
+/// the problem.
+fn meant(text: &str, field: Option<&Value>, schema: &Value) -> Value {
+    let known = field.map(|field| types(field, schema)).unwrap_or_default();
+    let text_only = || Value::String(text.to_owned());
+    if known.is_empty() || known.contains("string") {
+        return text_only();
+    }
+    if known.contains("array") {
+        let item = field.and_then(|field| items(field, schema));
+        // For maps, such as the configuration of plugins, there is no text form.
+        let is_map = item.is_some_and(|item| types(item, schema) == ["object"].into());
+        let parts = text
+            .split(',')
+            .map(str::trim)
+            .filter(|part| !part.is_empty());
+        return match is_map {
+            true => text_only(),
+            false => parts.map(|part| meant(part, item, schema)).collect(),
+        };
+    }
+    match serde_json::from_str(text) {
+        Ok(value @ Value::Number(_)) if known.contains("integer") || known.contains("number") => {
+            value
+        }
+        Ok(value @ Value::Bool(_)) if known.contains("boolean") => value,
+        _ => text_only(),
+    }
+}
+
+/// Only the name, so that messages do not contain secrets.
 fn shown(field: &str) -> &str {
     let name = field.split_once('=').map_or(field, |(name, _)| name);
     name.strip_suffix(':').unwrap_or(name)
 }
 
-/// The field that takes a text, if this one names a file as only files of configuration may.
+/// The field for a text, if this field refers to a file, which is possible only in configuration files.
 pub(super) fn of_file(field: &str) -> Option<&str> {
     shown(field).strip_suffix("_file")
+}
+
+/// The name and the text of a field, if the text is the name of an existing file and its content was probably meant.
+pub(super) fn is_file(field: &str) -> Option<(&str, &str)> {
+    let (name, text) = field.split_once('=')?;
+    let is_module = [".ts", ".js", ".mts", ".mjs"]
+        .iter()
+        .any(|end| text.ends_with(end));
+    let is_text = !name.ends_with(':') && !text.starts_with('@') && !text.contains('\n');
+    let named = is_text && (is_module || Path::new(text).is_file());
+    named.then_some((name, text))
 }
 
 fn read_text(file: &str) -> std::io::Result<String> {
@@ -78,7 +128,7 @@ fn read_text(file: &str) -> std::io::Result<String> {
     std::fs::read_to_string(Path::new(file))
 }
 
-/// The steps of a name between its dots.
+/// Splits a name at its dots.
 fn steps(name: &str) -> Vec<String> {
     let mut steps = vec![String::new()];
     let mut rest = name.chars();
@@ -100,7 +150,8 @@ fn steps(name: &str) -> Vec<String> {
     steps
 }
 
-/// Sets one value; false when another one is in the way, which no message repeats, since it may be a secret.
+/// Sets a value. Returns false if another value is in the way. Messages do not contain that value, because it may be a
+/// secret.
 fn put(at: &mut Value, path: &[String], value: Value) -> bool {
     let Some((step, rest)) = path.split_first() else {
         *at = value;
@@ -122,23 +173,62 @@ fn put(at: &mut Value, path: &[String], value: Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resource::Kind;
     use serde_json::json;
 
     fn made(fields: &[&str]) -> Result<Value, Failure> {
         let mut body = json!({});
         let fields: Vec<_> = fields.iter().map(|f| (*f).to_owned()).collect();
-        set(&mut body, &fields).map(|()| body)
+        set(&mut body, &fields, &json!({})).map(|()| body)
     }
 
     #[test]
-    fn fields_are_text_unless_they_say_json() {
+    fn converts_texts_to_the_type_of_the_field() {
+        let schema = Kind::Route.schema();
+        let mut body = json!({});
+        let fields = [
+            "paths=/orders/**",
+            "methods=GET, POST",
+            "priority=5",
+            "strip_path=true",
+            "service=5",
+            "tags=",
+            "plugins=cors",
+            "priorty=5",
+            "preserve_host=perhaps",
+            "hosts:=\"x\"",
+        ];
+        set(&mut body, &fields.map(str::to_owned), &schema).unwrap();
+        let wanted = json!({
+            "paths": ["/orders/**"], "methods": ["GET", "POST"], "priority": 5, "strip_path": true, "service": "5",
+            "tags": [], "plugins": "cors", "priorty": "5", "preserve_host": "perhaps", "hosts": "x",
+        });
+        assert_eq!(body, wanted);
+        let mut body = json!({});
+        let fields = [
+            "urls=http://a,http://b",
+            "retry.attempts=2",
+            "timeouts.request=5s",
+        ];
+        set(
+            &mut body,
+            &fields.map(str::to_owned),
+            &Kind::Service.schema(),
+        )
+        .unwrap();
+        let wanted = json!({"urls": ["http://a", "http://b"], "retry": {"attempts": 2}, "timeouts": {"request": "5s"}});
+        assert_eq!(body, wanted);
+    }
+
+    #[test]
+    fn parses_text_and_json_fields() {
         let body = made(&["a=1", "b:=1", "c:=[\"x\"]", "d=x=:=y", "e=", "f:=null"]).unwrap();
         let wanted = json!({"a": "1", "b": 1, "c": ["x"], "d": "x=:=y", "e": "", "f": null});
         assert_eq!(body, wanted);
     }
 
     #[test]
-    fn dots_go_down_and_later_fields_win() {
+    fn dots_select_nested_fields_and_later_fields_win() {
         let body = made(&["t.a=5s", "t.b.c:=1", "x\\.y.z=1", "t.a=6s"]).unwrap();
         assert_eq!(
             body,
@@ -147,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn files_give_text_or_json() {
+    fn reads_fields_from_files() {
         let dir = std::env::temp_dir().join(format!("dgate-fields-{}", std::process::id()));
         std::fs::write(&dir, "[1, 2]\n").unwrap();
         let file = dir.display();
@@ -157,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_field_is_wrong_usage() {
+    fn rejects_invalid_fields() {
         for fields in [
             &["a"][..],
             &["=x"],

@@ -1,4 +1,4 @@
-//! `dgate revisions`, `rollback` and `export`: what was, going back to it, and taking all of it along.
+//! `dgate revisions`, `rollback` and `export`.
 
 use std::path::PathBuf;
 
@@ -7,6 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::Client;
+use super::apply::dry_run_at;
 use super::backup::{self, Passphrase};
 use super::changes;
 use super::failure::Failure;
@@ -14,17 +15,18 @@ use super::output::{Form, Paint};
 use super::resources::pages;
 use super::table::{Table, plain, time};
 use super::target::encoded;
+use crate::cli::words::Words;
 use crate::config::Diagnostic;
 
-const HINT: &str = "`dgate revisions` shows which are kept";
+const HINT: &str = "`dgate revisions` lists the available ones";
 
 /// Arguments of `dgate revisions`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Revisions {
-    /// The number of one, to see what it changed
+    /// Number of a revision, to show it in detail
     #[arg(value_name = "ID")]
     id: Option<u64>,
-    /// So many at most, newest first
+    /// Maximum number of revisions, newest first
     #[arg(
         short = 'n',
         long,
@@ -79,6 +81,7 @@ fn one(revision: &Value) -> String {
         ("created", time(&revision["created_at"])),
         ("author", plain(&revision["author"])),
         ("message", plain(&revision["message"])),
+        ("rollout", plain(&revision["rollout"])),
     ] {
         if !value.is_empty() {
             text += &format!("{label}: {}\n", super::output::harmless(&value));
@@ -90,11 +93,14 @@ fn one(revision: &Value) -> String {
 /// Arguments of `dgate rollback`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Rollback {
-    /// The revision whose state is to hold again
+    /// Number of the revision to return to
     #[arg(value_name = "ID")]
     id: u64,
-    /// Why, for the new revision
-    #[arg(short, long, value_name = "TEXT")]
+    /// Show the changes, without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Comment for the new revision
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     message: Option<String>,
     #[command(flatten)]
     client: Client,
@@ -107,14 +113,18 @@ impl Rollback {
             body["message"] = message.as_str().into();
         }
         let api = self.client.connection.open()?;
-        let answer = api.call(Method::POST, "/api/v1/rollback", Some(&body))?;
+        let path = match self.dry_run {
+            true => "/api/v1/rollback?dry_run=true",
+            false => "/api/v1/rollback",
+        };
+        let answer = api.call(Method::POST, path, Some(&body))?;
         let what = format!("rollback to revision {}", self.id);
         let answer = answer.json().map_err(|problem| {
             let held = problem.is_referenced();
             let failure = problem.of(what, HINT, Diagnostic::to_string);
             match held {
                 true => failure.hinting(
-                    "a rollback leaves documents and secrets alone: delete these first, then roll back",
+                    "a rollback does not change documents and secrets: delete these first, then roll back",
                 ),
                 false => failure,
             }
@@ -122,11 +132,24 @@ impl Rollback {
         let people = |answer: &Value| {
             let list = changes::list(&answer["changes"], Paint::for_stdout());
             let revision = &answer["revision"];
-            match list.is_empty() {
-                true => format!("nothing to change, revision {revision}\n"),
-                false => format!("{list}revision {revision}, as {} was\n", self.id),
+            match (list.is_empty(), self.dry_run) {
+                (true, _) => format!("nothing to change, revision {revision}\n"),
+                (_, true) => format!("{list}{}\n", dry_run_at(revision)),
+                (_, false) => {
+                    let undo = match revision.as_u64() {
+                        Some(now) if now > 1 => format!(" (undo: dgate rollback {})", now - 1),
+                        _ => String::new(),
+                    };
+                    format!(
+                        "{list}revision {revision}, restored from revision {}{undo}\n",
+                        self.id
+                    )
+                }
             }
         };
+        if self.dry_run {
+            return Ok(self.client.output.show(&answer, people)?);
+        }
         Ok(self.client.output.done(&answer, people)?)
     }
 }
@@ -137,7 +160,7 @@ pub(in crate::cli) struct Export {
     /// Only this namespace
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Write all of it, sensitive fields too, into an encrypted backup; `-` for stdout
+    /// Write everything, with sensitive fields, to an encrypted backup; `-` for stdout
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namespace", "form"], value_hint = ValueHint::FilePath)]
     with_secrets: Option<PathBuf>,
     #[command(flatten)]
@@ -159,15 +182,15 @@ impl Export {
         let path = format!("/api/v1/export{}", query.unwrap_or_default());
         let answer = self.client.connection.open()?.get(&path)?;
         let hint = match self.namespace {
-            Some(_) => "`dgate list ns` shows what there is",
-            None => "`dgate healthcheck` says whether the gateway is well",
+            Some(_) => "`dgate list ns` lists all of them",
+            None => "`dgate healthcheck` checks the gateway",
         };
         let mut bundle = answer.or_fail("export", hint)?;
-        // What the gateway holds is to come back as it is: `apply` puts variables in.
+        // Escapes `${…}`, so that `apply` does not replace it.
         crate::config::escape_variables(&mut bundle);
         let text = match self.client.output.form {
             Form::Json => format!("{bundle:#}\n"),
-            // A bundle has no form as a table: people keep it in a file.
+            // A bundle has no table form, because it is meant for a file.
             Form::Table | Form::Yaml => crate::config::to_yaml(&bundle),
         };
         Ok(super::output::print(&text)?)

@@ -1,4 +1,4 @@
-//! Calls of the Admin API: blocking, over HTTP or HTTPS, with the credentials that options or the environment give.
+//! Blocking requests to the Admin API over HTTP or HTTPS, with credentials from options or the environment.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,51 +8,57 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use serde_json::Value;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use super::failure::{Failure, Problem};
+use super::failure::{Failure, PERHAPS_DONE, Problem};
+use crate::cli::words::Words;
 use crate::config::Diagnostic;
-use dgate_core::Target;
+use dgate_core::{Target, pem};
 
-/// How long the connection may take: an address that is wrong often says nothing.
+/// Connect timeout. Wrong addresses often do not respond at all.
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// How long an answer may take to begin: a bundle with hundreds of modules is compiled first, and an export is as
+/// Time limit until a response starts. A bundle with hundreds of modules has to be compiled first, and an export is as
 /// large as the state.
 const ANSWER: Duration = Duration::from_secs(300);
 
-/// How long the answer to a read may take to begin: it comes from memory.
+/// Time limit until the response to a read starts. It comes from memory.
 const READ: Duration = Duration::from_secs(10);
 
-/// Bodies above this size, in bytes, are sent once the gateway has said that it takes them.
+/// Larger bodies, in bytes, are sent only after the gateway has accepted them (`100 Continue`).
 const LARGE: usize = 1024 * 1024;
 
 /// Where the Admin API is, and who asks.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub(in crate::cli) struct Connection {
-    /// The Admin API
+    /// URL of the Admin API
     #[arg(
         long,
         env = "DGATE_ADMIN_API",
         default_value = "http://127.0.0.1:9080",
-        value_name = "URL"
+        value_name = "URL",
+        hide_env_values = true
     )]
     pub(in crate::cli) admin: String,
-    /// Who asks, where the Admin API wants a user and a password
+    /// User and password for the Admin API
     #[arg(
         long,
         env = "DGATE_ADMIN_AUTH",
         value_name = "USER:PASSWORD",
-        hide_env_values = true
+        hide_env_values = true,
+        allow_hyphen_values = true,
+        value_parser = Words
     )]
     auth: Option<String>,
-    /// Who asks, where the Admin API wants a key or a token
+    /// Key or token for the Admin API
     #[arg(
         long,
         env = "DGATE_ADMIN_KEY",
         value_name = "KEY",
-        hide_env_values = true
+        hide_env_values = true,
+        allow_hyphen_values = true,
+        value_parser = Words
     )]
     key: Option<String>,
     /// Trust the certificates in this PEM file instead of the system's
@@ -63,33 +69,37 @@ pub(in crate::cli) struct Connection {
 /// The Admin API of one gateway.
 pub(in crate::cli) struct Api {
     agent: ureq::Agent,
-    /// How long any answer may take to begin.
+    /// Time limit until any response starts.
     limit: Duration,
-    /// Without a slash at the end.
+    /// Without a trailing slash.
     base: String,
     headers: HeaderMap,
 }
 
-/// What came back, whatever its status.
+/// A response with any status.
 pub(in crate::cli) struct Answer {
     pub(in crate::cli) status: StatusCode,
+    /// Whether the response came from a gateway. Each response of its Admin API has a revision.
+    from_gateway: bool,
+    /// Whether the request could change something.
+    is_write: bool,
     retry_after: Option<String>,
     body: Vec<u8>,
 }
 
 impl Connection {
-    /// Makes ready to call; nothing is sent yet.
+    /// Prepares the client. Sends nothing yet.
     pub(in crate::cli) fn open(&self) -> Result<Api, Failure> {
         self.open_within(ANSWER)
     }
 
-    /// The same, where an answer must begin within `limit`.
+    /// Like [`Self::open`], with a time limit until a response starts.
     pub(in crate::cli) fn open_within(&self, limit: Duration) -> Result<Api, Failure> {
         let base = base(&self.admin)?;
         let mut config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
-            // Gateways are called where they are: a proxy for the web would refuse or log it.
+            // No proxy for web traffic, because it would reject or log the requests.
             .proxy(None)
             .user_agent(concat!("dgate/", env!("CARGO_PKG_VERSION")))
             .timeout_connect(Some(CONNECT.min(limit)))
@@ -114,7 +124,8 @@ impl Connection {
         let mut headers = HeaderMap::new();
         let mut add = |name: HeaderName, option: &str, value: String| {
             let Ok(mut value) = HeaderValue::from_str(&value) else {
-                let cause = "it holds what no header may hold, such as a line break";
+                let cause =
+                    "it contains a character that is not allowed in a header, such as a line break";
                 let hint = "check the variable or file that it comes from";
                 return Err(Failure::usage(option, cause, hint));
             };
@@ -125,13 +136,13 @@ impl Connection {
         let given = |value: &Option<String>| value.clone().filter(|v| !v.is_empty());
         if let Some(key) = given(&self.key) {
             add(HeaderName::from_static("x-dgate-key"), "--key", key.clone())?;
-            // Where tokens are wanted, this is where they are looked for.
+            // Servers that expect a token read it from this header.
             add(header::AUTHORIZATION, "--key", format!("Bearer {key}"))?;
         }
         if let Some(auth) = given(&self.auth) {
             if !auth.contains(':') {
-                let hint = "for a key there is --key (DGATE_ADMIN_KEY)";
-                return Err(Failure::usage("--auth", "USER:PASSWORD has a colon", hint));
+                let hint = "use --key (DGATE_ADMIN_KEY) for a key";
+                return Err(Failure::usage("--auth", "expected USER:PASSWORD", hint));
             }
             let basic = format!("Basic {}", BASE64_STANDARD.encode(&auth));
             add(header::AUTHORIZATION, "--auth", basic)?;
@@ -140,7 +151,7 @@ impl Connection {
     }
 }
 
-/// The URL that paths are appended to.
+/// The base URL, to which paths are appended.
 fn base(admin: &str) -> Result<String, Failure> {
     let admin = admin.trim();
     let url = if admin.contains("://") {
@@ -148,19 +159,26 @@ fn base(admin: &str) -> Result<String, Failure> {
     } else {
         format!("http://{admin}")
     };
-    // Every path begins with it.
+    // All paths start with `/api/v1`.
     let base = url.trim_end_matches('/').trim_end_matches("/api/v1");
-    match base.parse::<Target>() {
-        Ok(_) => Ok(base.to_owned()),
-        Err(_) => Err(Failure::usage(
-            format_args!("--admin {admin}"),
-            "not the address of an Admin API",
-            "such as http://127.0.0.1:9080, with --admin or DGATE_ADMIN_API; credentials go into --auth or --key",
-        )),
-    }
+    let misread = !admin.contains("://") && admin.contains("//");
+    let lower = url.to_ascii_lowercase();
+    let is_http = lower.starts_with("http://") || lower.starts_with("https://");
+    let reason = match base.parse::<Target>() {
+        _ if !is_http => "the scheme must be http:// or https://",
+        Ok(_) if misread => "the colon of `://` is missing",
+        Ok(_) => return Ok(base.to_owned()),
+        Err(error) => error.reason(),
+    };
+    // Omits the text, which may contain a password.
+    Err(Failure::usage(
+        "--admin",
+        format_args!("not the address of an Admin API: {reason}"),
+        "such as http://127.0.0.1:9080, with --admin or DGATE_ADMIN_API; credentials go into --auth or --key",
+    ))
 }
 
-/// The certificates that servers are checked against.
+/// The root certificates for verifying servers.
 fn roots(ca_cert: Option<&Path>) -> Result<RootCerts, Failure> {
     let Some(path) = ca_cert else {
         let found = rustls_native_certs::load_native_certs();
@@ -172,30 +190,42 @@ fn roots(ca_cert: Option<&Path>) -> Result<RootCerts, Failure> {
             .into());
     };
     let what = format!("--ca-cert {}", path.display());
-    let hint = "a PEM file with the certificate of the authority that signed the Admin API's";
-    let pem = std::fs::read(path).map_err(|e| Failure::new(&what, e, hint))?;
-    let certs: Vec<_> = parse_pem(&pem)
-        .filter_map(|item| match item {
-            Ok(PemItem::Certificate(cert)) => Some(cert),
-            _ => None,
-        })
-        .collect();
-    if certs.is_empty() {
-        return Err(Failure::new(what, "there is no certificate in it", hint));
-    }
-    Ok(certs.into())
+    let hint = "use a PEM file with the certificate of the authority that signed the Admin API's certificate";
+    let text = std::fs::read(path).map_err(|e| Failure::new(&what, e, hint))?;
+    let certs =
+        pem::certificates(&text).map_err(|e| Failure::new(&what, format!("it {e}"), hint))?;
+    let certs = certs
+        .iter()
+        .map(|cert| Certificate::from_der(cert).to_owned());
+    Ok(certs.collect::<Vec<_>>().into())
 }
 
 impl Api {
-    /// Sends a request; its body is JSON.
+    /// Sends a request with a JSON body.
     pub(in crate::cli) fn call(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> Result<Answer, Failure> {
+        self.call_at(method, path, body, None)
+    }
+
+    /// Like [`Self::call`], but fails unless the resource has this revision.
+    pub(super) fn call_at(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        revision: Option<u64>,
+    ) -> Result<Answer, Failure> {
         let broken = |error: ureq::Error| self.unreachable(&method, path, &error);
-        let request = self.request(&method, path, "application/json");
+        let mut request = self.request(&method, path, "application/json");
+        if let Some(revision) = revision {
+            let tag = HeaderValue::from_str(&format!("\"{revision}\""));
+            let tag = tag.expect("a number between quotation marks");
+            request.headers_mut().insert(header::IF_MATCH, tag);
+        }
         let response = match body {
             None => {
                 let read = method == Method::GET && !path.starts_with("/api/v1/export");
@@ -214,7 +244,7 @@ impl Api {
                 head.headers.insert(header::CONTENT_TYPE, media);
                 let text = json.to_string();
                 if text.len() > LARGE {
-                    // Else what is refused for its size breaks the connection before it says so.
+                    // Without this, a rejected large body closes the connection before the response arrives.
                     let expect = HeaderValue::from_static("100-continue");
                     head.headers.insert(header::EXPECT, expect);
                 }
@@ -224,7 +254,8 @@ impl Api {
         let mut response = response.map_err(broken)?;
         let retry_after = response.headers().get(header::RETRY_AFTER);
         let retry_after = retry_after.and_then(|v| v.to_str().ok()).map(str::to_owned);
-        // An export is as large as what the gateway holds, which it answers for.
+        let from_gateway = names_revision(response.headers());
+        // An export is as large as the state of the gateway, which is trusted.
         let body = response
             .body_mut()
             .with_config()
@@ -232,12 +263,14 @@ impl Api {
             .read_to_vec();
         Ok(Answer {
             status: response.status(),
+            from_gateway,
+            is_write: method != Method::GET,
             retry_after,
             body: body.map_err(broken)?,
         })
     }
 
-    /// What a GET answers.
+    /// Sends a GET request.
     pub(in crate::cli) fn get(&self, path: &str) -> Result<Answer, Failure> {
         self.call(Method::GET, path, None)
     }
@@ -250,17 +283,20 @@ impl Api {
         let request = self.request(&Method::GET, path, "text/event-stream");
         let response = self.agent.run(request);
         let mut response = response.map_err(|e| self.unreachable(&Method::GET, path, &e))?;
-        if response.status() == StatusCode::OK {
+        let from_gateway = names_revision(response.headers());
+        if response.status() == StatusCode::OK && from_gateway {
             return Ok(Ok(response.into_body().into_reader()));
         }
         Ok(Err(Answer {
             status: response.status(),
+            from_gateway,
+            is_write: false,
             retry_after: None,
             body: response.body_mut().read_to_vec().unwrap_or_default(),
         }))
     }
 
-    /// Where it is, for messages.
+    /// The address for messages.
     pub(super) fn base(&self) -> &str {
         &self.base
     }
@@ -280,9 +316,9 @@ impl Api {
         let hint = match (tls_error(error), error) {
             (Some(tls), _) => tls_hint(tls),
             (None, ureq::Error::Timeout(_)) => {
-                "something takes connections there and does not answer: is it the Admin API?"
+                "the server accepts connections but does not respond: is it the Admin API?"
             }
-            // A server that speaks TLS ends what does not begin with a handshake.
+            // A TLS server closes the connection if there is no handshake.
             (None, ureq::Error::Protocol(_)) if self.base.starts_with("http:") => {
                 "does it speak HTTPS? try https://"
             }
@@ -292,14 +328,33 @@ impl Api {
                 "does it speak HTTPS? try https://"
             }
             _ => {
-                "is `dgate serve` running there? --admin or DGATE_ADMIN_API says where its Admin API is"
+                "is `dgate serve` running there? --admin or DGATE_ADMIN_API sets the address of its Admin API"
             }
+        };
+        let hint = match *method != Method::GET && may_have_arrived(error) {
+            true => format!("{hint}; {PERHAPS_DONE}"),
+            false => hint.to_owned(),
         };
         let cause = match error {
             ureq::Error::Io(io) => io.to_string(),
             other => other.to_string(),
         };
         Failure::new(format_args!("{method} {}{path}", self.base), cause, hint)
+    }
+}
+
+fn names_revision(headers: &HeaderMap) -> bool {
+    headers.contains_key("x-dgate-revision")
+}
+
+/// Whether a failed request may have reached the server.
+fn may_have_arrived(error: &ureq::Error) -> bool {
+    use ureq::Timeout::{Connect, Resolve};
+    match error {
+        ureq::Error::Io(io) => tls_error(error).is_none() && was_ended(io.kind()),
+        ureq::Error::Timeout(step) => !matches!(step, Connect | Resolve),
+        ureq::Error::Protocol(_) | ureq::Error::BodyStalled => true,
+        _ => false,
     }
 }
 
@@ -319,19 +374,19 @@ fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
     }
 }
 
-/// What to do about a handshake that fails.
+/// The hint for a failed TLS handshake.
 fn tls_hint(error: &rustls::Error) -> &'static str {
     use rustls::{CertificateError as Bad, Error};
     match error {
-        // webpki has it, and rustls no name for it.
+        // An error of webpki for which rustls has no variant.
         Error::InvalidCertificate(Bad::Other(other))
             if format!("{other:?}").contains("CaUsedAsEndEntity") =>
         {
-            "the Admin API's certificate is that of an authority (CA:TRUE), which is no server's: make one with \
+            "the Admin API's certificate belongs to an authority (CA:TRUE), not to a server: create one with \
              `openssl req -x509 … -addext basicConstraints=critical,CA:FALSE`, see docs/admin-api.md"
         }
         Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
-            "--ca-cert FILE trusts a private authority, or a certificate that signed itself"
+            "--ca-cert FILE trusts a private authority or a self-signed certificate"
         }
         Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
             "the Admin API's certificate is for other names: use one of them in --admin, or make one whose \
@@ -346,29 +401,34 @@ fn tls_hint(error: &rustls::Error) -> &'static str {
 }
 
 impl Answer {
-    /// The body as JSON, if the answer is a good one; else the problem.
+    /// The body as JSON (null if it is empty) if a gateway responded with success. Otherwise the problem.
     pub(in crate::cli) fn json(self) -> Result<Value, Box<Problem>> {
-        if self.status.is_success() {
+        if self.is_good() {
             Ok(serde_json::from_slice(&self.body).unwrap_or_default())
         } else {
             Err(Box::new(self.problem()))
         }
     }
 
-    /// The body as JSON; a refusal is a failure of `what`.
+    /// Other servers at this address may respond with 200 to everything, such as a login page.
+    fn is_good(&self) -> bool {
+        self.status.is_success() && self.from_gateway
+    }
+
+    /// The body as JSON. An error response is a failure of `what`.
     pub(in crate::cli) fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
         self.json()
             .map_err(|problem| problem.of(what, hint, Diagnostic::to_string))
     }
 
-    /// The body as it is; a refusal is a failure of `what`, each error shown as `place` says.
+    /// The body as text. An error response is a failure of `what`, and `place` formats its errors.
     pub(super) fn text_or_fail(
         self,
         what: &str,
         hint: &str,
         place: impl Fn(&Diagnostic) -> String,
     ) -> Result<String, Failure> {
-        match self.status.is_success() {
+        match self.is_good() {
             true => Ok(self.text()),
             false => Err(self.problem().of(what, hint, place)),
         }
@@ -380,7 +440,8 @@ impl Answer {
     }
 
     fn problem(&self) -> Problem {
-        Problem::read(self.status, self.retry_after.clone(), &self.body)
+        let problem = Problem::read(self.status, self.retry_after.clone(), &self.body);
+        problem.about(self.is_write, self.from_gateway)
     }
 }
 
@@ -389,7 +450,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_may_leave_out_the_scheme_and_end_in_a_slash() {
+    fn accepts_addresses_without_scheme_and_with_trailing_slash() {
         for (given, used) in [
             ("http://127.0.0.1:9080/", Some("http://127.0.0.1:9080")),
             ("localhost:9080", Some("http://localhost:9080")),

@@ -1,4 +1,4 @@
-//! `dgate logs`: the newest lines that the gateway keeps, or all from now on.
+//! `dgate logs`: prints the latest log lines that the gateway keeps, or follows the log.
 
 use std::io::{BufRead, BufReader};
 
@@ -16,19 +16,19 @@ use crate::config::to_yaml;
 
 const PATH: &str = "/api/v1/logs";
 
-/// Fields that a line begins with.
+/// The first fields of a line.
 const FIRST: [&str; 4] = ["time", "level", "kind", "message"];
 
-/// What says most of an answered request: these come first, without their names.
+/// The most important fields of an access record. They come first, without their names.
 const ACCESS: [&str; 5] = ["method", "host", "path", "status", "latency_ms"];
 
 /// Arguments of `dgate logs`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Logs {
-    /// Go on with new lines as they come, until Ctrl-C
+    /// Wait for new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// So many lines from before [default: 100, with --follow 10]
+    /// Number of earlier lines [default: 100, with --follow 10]
     #[arg(short = 'n', long, value_name = "COUNT")]
     lines: Option<usize>,
     /// Only lines of this namespace
@@ -40,7 +40,7 @@ pub(in crate::cli) struct Logs {
     /// Only lines of this module
     #[arg(long, value_name = "NAME")]
     module: Option<String>,
-    /// Only lines of this level and graver ones
+    /// Only lines of this level and above
     #[arg(long, value_name = "LEVEL", value_parser = ["trace", "debug", "info", "warn", "error"])]
     level: Option<String>,
     #[command(flatten)]
@@ -63,7 +63,7 @@ impl Logs {
             return self.follow(&api, query);
         }
         let lines = pages(&api, PATH, &query, Some(self.lines.unwrap_or(100)), "logs")?;
-        // The API gives the newest first; a log is read downwards.
+        // The API returns the newest line first, but a log is read from top to bottom.
         for line in lines.iter().rev() {
             print(&self.line(line))?;
         }
@@ -87,7 +87,7 @@ impl Logs {
                 Ok(Some((event, data))) if event == "lost" => {
                     let lost: Value = serde_json::from_str(&data).unwrap_or_default();
                     note(&format!(
-                        "logs: {} lines came too fast and are left out",
+                        "logs: skipped {} lines that arrived too fast",
                         lost["lost"]
                     ));
                 }
@@ -96,7 +96,7 @@ impl Logs {
                     print(&self.line(&line))?;
                 }
                 Ok(None) => {
-                    note("logs: the gateway has ended");
+                    note("logs: the gateway has stopped");
                     return Ok(());
                 }
                 Err(error) => {
@@ -104,7 +104,7 @@ impl Logs {
                     return Err(Failure::new(
                         what,
                         error,
-                        "`dgate healthcheck` says whether it still runs",
+                        "`dgate healthcheck` checks whether it is still running",
                     ));
                 }
             }
@@ -120,8 +120,8 @@ impl Logs {
     }
 }
 
-/// Ends the process, as a success, when someone presses Ctrl-C or the reader of stdout goes away: the next line, which
-/// would tell of that, may be far off.
+/// Ends the process successfully on Ctrl-C, or when the reader of stdout has gone. Without this, it would only notice
+/// at the next line, which may take long.
 fn end_with_reader() {
     std::thread::spawn(|| {
         let runtime = Builder::new_current_thread().enable_all().build();
@@ -133,7 +133,7 @@ fn end_with_reader() {
     });
     std::thread::spawn(|| {
         let stdout = std::io::stdout();
-        // Asked for nothing, it returns when the other end is gone; that of a file never is.
+        // Without requested events, `poll` returns when the other end is closed. For a file, it never returns.
         let mut gone = [PollFd::new(&stdout, PollFlags::empty())];
         if poll(&mut gone, None).is_ok() {
             end();
@@ -141,7 +141,7 @@ fn end_with_reader() {
     });
 }
 
-/// Lines are written under the lock, so that none is cut.
+/// Takes the lock of stdout, so that no line is cut.
 fn end() {
     let _stdout = std::io::stdout().lock();
     std::process::exit(0);
@@ -159,7 +159,7 @@ fn readable(line: &Value, paint: Paint) -> String {
     let level = text("level");
     let is_access = text("kind") == "access";
     let time = text("time");
-    // Milliseconds are enough to read.
+    // Milliseconds are precise enough.
     let time = match time.get(..23) {
         Some(short) if time.len() > 24 && time.ends_with('Z') => format!("{short}Z"),
         _ => time,
@@ -195,11 +195,11 @@ fn readable(line: &Value, paint: Paint) -> String {
     words.join(" ") + "\n"
 }
 
-/// Server-sent events, as far as the Admin API uses them.
+/// Reads server-sent events, as far as the Admin API uses them.
 struct Events<R>(R);
 
 impl<R: BufRead> Events<R> {
-    /// The next event's name and data; `None` at the end.
+    /// Returns the name and the data of the next event. `None` at the end.
     fn next(&mut self) -> std::io::Result<Option<(String, String)>> {
         let (mut event, mut data) = (String::new(), Vec::new());
         loop {
@@ -221,7 +221,7 @@ impl<R: BufRead> Events<R> {
             match name {
                 "event" => value.clone_into(&mut event),
                 "data" => data.push(value.to_owned()),
-                // A line without a name is a comment that keeps the connection alive.
+                // A line without a field name is a comment, which keeps the connection alive.
                 _ => {}
             }
         }
@@ -234,7 +234,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn events_are_read_with_their_names() {
+    fn reads_events_with_their_names() {
         let text =
             ": hello\n\ndata: {\"a\":1}\n\nevent: lost\r\ndata: x\r\ndata:y\r\n\r\n:\n\ndata: cut";
         let mut events = Events(text.as_bytes());
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_reads_from_what_tells_most_to_its_fields() {
+    fn formats_lines_with_the_main_fields_first() {
         let access = json!({
             "time": "2026-01-31T12:00:00.123456789Z", "level": "info", "kind": "access", "message": "answered",
             "method": "GET", "host": "api.test", "path": "/x", "status": 200, "latency_ms": 4.5, "route": "r",

@@ -1,23 +1,29 @@
-//! Commands that ask a running gateway, or change it: they know nothing but its Admin API.
+//! Commands that read or change a running gateway through its Admin API.
 
 mod apply;
 mod backup;
 mod bundle;
 mod changes;
+#[cfg(feature = "cluster")]
+mod cluster;
 mod columns;
+mod credentials;
 mod failure;
 mod fields;
 mod history;
 mod http;
 mod logs;
 mod output;
+mod plugged;
+mod plugins;
 mod resources;
+mod rollout;
 mod stats;
 mod table;
 mod target;
 mod write;
 
-pub(super) use backup::sealed;
+use failure::Failure;
 pub(super) use http::Connection;
 
 use std::process::ExitCode;
@@ -33,66 +39,98 @@ pub(super) struct Client {
 
 #[derive(clap::Subcommand)]
 pub(super) enum Command {
-    /// List the resources of a kind
+    /// List the resources of a kind, or the plugins
     List(resources::List),
-    /// Show one resource
+    /// Show a resource, or a plugin with its fields
     Get(resources::Get),
-    /// Create one resource, or replace it
+    /// Create or replace a resource
     ///
-    /// For example: dgate put service api 'urls:=["http://127.0.0.1:9000"]' timeouts.request=5s
+    /// For example: dgate put service api urls=http://127.0.0.1:9000 timeouts.request=5s
     ///
-    /// What is not given has its default then: `dgate patch` changes some fields only.
+    /// Fields that are left out get their default. Use `dgate patch` to change some fields only.
     Put(write::Write),
-    /// Change some fields of one resource, and keep the others
+    /// Change some fields of a resource
     ///
     /// For example: dgate patch module greet source=@greet.ts
     ///
-    /// `name:=null` takes a field away. A list is replaced as a whole (JSON merge patch, RFC 7396).
+    /// `name:=null` resets a field. Lists are replaced as a whole (JSON Merge Patch, RFC 7396).
     Patch(write::Write),
-    /// Delete one resource
+    /// Delete a resource
     Delete(resources::Delete),
-    /// Apply files as one changeset: all of it, or nothing
+    /// Add, change or remove one plugin of a route, a service or a namespace
+    Plugin {
+        #[command(subcommand)]
+        command: plugged::Plugin,
+    },
+    /// List, add or remove credentials of a consumer, one by one
+    Credential {
+        #[command(subcommand)]
+        command: credentials::Credential,
+    },
+    /// Apply files as one change: either all of it, or nothing
     ///
-    /// A file may also be a backup of `dgate export --with-secrets`.
+    /// A file can also be a backup from `dgate export --with-secrets`.
     Apply(apply::Apply),
-    /// Show what applying files would change
+    /// Show what `dgate apply` would change
     Diff(apply::Diff),
-    /// List revisions, or show one with what it changed
+    /// Try a change on a growing share of the traffic, and roll it back if it performs worse
+    Rollout {
+        #[command(subcommand)]
+        command: rollout::Rollout,
+    },
+    /// List revisions, or show one in detail
     Revisions(history::Revisions),
-    /// Make a new revision whose state is that of an old one; documents and secrets stay
+    /// Return to the resources of an earlier revision; documents and secrets do not change
     Rollback(history::Rollback),
-    /// Print the whole state as a bundle, in YAML unless it is to be JSON
+    /// Print all resources as a bundle, in YAML or JSON
     ///
-    /// Sensitive fields are left out: applied where they are stored, they stay as they are. --with-secrets FILE writes
-    /// them too, into a backup that only its passphrase opens; `dgate apply -f FILE` restores it.
+    /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE writes everything to
+    /// an encrypted backup, which `dgate apply -f FILE` restores.
     Export(history::Export),
-    /// Print the newest lines of the gateway's log, or follow it
+    /// Manage the nodes of a cluster
+    #[cfg(feature = "cluster")]
+    Cluster {
+        #[command(subcommand)]
+        command: cluster::Cluster,
+    },
+    /// Show recent log lines, or follow the log
     ///
-    /// With -o json each line is a JSON object.
+    /// With -o json, each line is a JSON object.
     Logs(logs::Logs),
-    /// Print counters and latencies since the gateway started
+    /// Show counters and latencies since the start of the gateway
     Stats(stats::Stats),
 }
 
 impl Command {
     pub(super) fn run(self) -> ExitCode {
+        let done = |()| ExitCode::SUCCESS;
         let result = match self {
-            Self::List(list) => list.run(),
-            Self::Get(get) => get.run(),
-            Self::Put(write) => write.put(),
-            Self::Patch(write) => write.patch(),
-            Self::Delete(delete) => delete.run(),
-            Self::Apply(apply) => apply.run(),
+            Self::List(list) => list.run().map(done),
+            Self::Get(get) => get.run().map(done),
+            Self::Put(write) => write.put().map(done),
+            Self::Patch(write) => write.patch().map(done),
+            Self::Delete(delete) => delete.run().map(done),
+            Self::Plugin { command } => command.run().map(done),
+            Self::Credential { command } => command.run().map(done),
+            Self::Apply(apply) => apply.run().map(done),
             Self::Diff(diff) => diff.run(),
-            Self::Revisions(revisions) => revisions.run(),
-            Self::Rollback(rollback) => rollback.run(),
-            Self::Export(export) => export.run(),
-            Self::Logs(logs) => logs.run(),
-            Self::Stats(stats) => stats.run(),
+            Self::Rollout { command } => command.run(),
+            Self::Revisions(revisions) => revisions.run().map(done),
+            Self::Rollback(rollback) => rollback.run().map(done),
+            Self::Export(export) => export.run().map(done),
+            #[cfg(feature = "cluster")]
+            Self::Cluster { command } => command.run().map(done),
+            Self::Logs(logs) => logs.run().map(done),
+            Self::Stats(stats) => stats.run().map(done),
         };
-        match result {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(failure) => failure.report(),
-        }
+        result.unwrap_or_else(|failure| failure.report())
+    }
+}
+
+/// Prints data. If the reader has closed the output, ends quietly.
+pub(super) fn print(text: &str) -> ExitCode {
+    match output::print(text) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => Failure::from(error).report(),
     }
 }

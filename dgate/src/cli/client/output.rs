@@ -1,5 +1,4 @@
-//! What commands print: tables and sentences for people, JSON and YAML for programs; and colours, where a person
-//! looks.
+//! The output of commands: tables and sentences for people, JSON and YAML for programs, and colours on terminals.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -11,7 +10,7 @@ use crate::config::to_yaml;
 #[derive(clap::Args)]
 #[command(next_help_heading = "Output")]
 pub(in crate::cli) struct Output {
-    /// How the answer is printed
+    /// Output format
     #[arg(
         short = 'o',
         long = "output",
@@ -20,7 +19,7 @@ pub(in crate::cli) struct Output {
         value_name = "FORM"
     )]
     pub(in crate::cli) form: Form,
-    /// Print nothing when a change succeeds
+    /// Print nothing after a successful change
     #[arg(short, long)]
     pub(in crate::cli) quiet: bool,
 }
@@ -28,17 +27,17 @@ pub(in crate::cli) struct Output {
 /// The forms of an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(in crate::cli) enum Form {
-    /// For people
+    /// A table
     #[default]
     Table,
-    /// As the Admin API gives it
+    /// JSON, as the Admin API returns it
     Json,
-    /// The same as YAML
+    /// The same in YAML
     Yaml,
 }
 
 impl Output {
-    /// Prints an answer for programs, or what `people` makes of it.
+    /// Prints a response for programs, or the text from `people`.
     pub(in crate::cli) fn show(
         &self,
         value: &Value,
@@ -51,7 +50,7 @@ impl Output {
         }
     }
 
-    /// Prints the outcome of a change, unless it is to be quiet.
+    /// Prints the result of a change, unless `--quiet` is set.
     pub(in crate::cli) fn done(
         &self,
         value: &Value,
@@ -64,19 +63,19 @@ impl Output {
     }
 }
 
-/// Writes to stdout, all of it or an error: `println!` would panic when the reader has gone.
+/// Writes a text to stdout completely, or returns an error. `println!` would panic if the reader has gone.
 pub(in crate::cli) fn print(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush()
 }
 
-/// Says something beside the answer, on stderr.
+/// Prints an additional message to stderr.
 pub(super) fn note(text: &str) {
-    eprintln!("dgate: {text}");
+    eprintln!("dgate: {}", harmless_lines(text));
 }
 
-/// Colours, or none: not under `NO_COLOR`, and only for terminals.
+/// Colours for terminals, unless `NO_COLOR` is set.
 #[derive(Clone, Copy)]
 pub(super) struct Paint(bool);
 
@@ -93,7 +92,7 @@ impl Paint {
         self.with("1", text)
     }
 
-    /// By the sign of a change: `+`, `-` or `~`.
+    /// Colours a text by the sign of a change: `+`, `-` or `~`.
     pub(super) fn change(self, sign: char, text: &str) -> String {
         self.with(
             match sign {
@@ -105,7 +104,7 @@ impl Paint {
         )
     }
 
-    /// By the level of a line of the log.
+    /// Colours a text by a log level.
     pub(super) fn level(self, level: &str, text: &str) -> String {
         match level {
             "error" => self.with("31", text),
@@ -123,7 +122,7 @@ impl Paint {
     }
 }
 
-/// Text from elsewhere, on one line and without what would steer a terminal.
+/// Converts foreign text to one line without terminal control characters.
 pub(super) fn harmless(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
@@ -140,12 +139,18 @@ pub(super) fn harmless(text: &str) -> String {
     out
 }
 
+/// Like [`harmless`], but keeps the line breaks.
+pub(super) fn harmless_lines(text: &str) -> String {
+    let lines: Vec<String> = text.split('\n').map(harmless).collect();
+    lines.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn text_from_elsewhere_steers_no_terminal() {
+    fn removes_terminal_control_characters() {
         assert_eq!(
             harmless("a\x1b[31mb\nc\u{202e}"),
             "a\\u{1b}[31mb c\\u{202e}"
@@ -153,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn without_colours_text_stays_as_it_is() {
+    fn keeps_text_unchanged_without_colours() {
         assert_eq!(Paint::NONE.bold("x"), "x");
         assert_eq!(Paint(true).change('+', "x"), "\x1b[32mx\x1b[0m");
     }

@@ -1,36 +1,37 @@
-//! `dgate list`, `get` and `delete`: resources one by one.
+//! `dgate list`, `get` and `delete`.
 
 use http::Method;
 use serde_json::{Value, json};
 
 use super::Client;
-use super::columns;
 use super::failure::Failure;
 use super::http::Api;
-use super::target::{KindParser, Target, encoded, kind_path};
+use super::target::{KindParser, Shown, ShownParser, Target, encoded, kind_path};
+use super::{columns, plugins};
 use crate::cli::client::output::Form;
+use crate::cli::words::Words;
 use crate::config;
 use crate::resource::Kind;
 
-/// The most that one page of a list holds.
+/// Maximum number of items per page.
 const PAGE: usize = 1000;
 
 /// Arguments of `dgate list`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct List {
-    /// The kind, in singular, plural or short: ns dom svc rt mod col doc sec con
-    #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
-    kind: Kind,
-    /// Only those of this namespace
+    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), or `plugins`
+    #[arg(value_name = "KIND", value_parser = ShownParser, hide_possible_values = true)]
+    kind: Shown,
+    /// Only resources of this namespace
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Only the documents of this collection, in namespace `default` unless --namespace names another
+    /// Only documents of this collection, in the namespace `default` unless --namespace selects another
     #[arg(long, value_name = "NAME")]
     collection: Option<String>,
-    /// Only those with this tag
-    #[arg(long, value_name = "TAG")]
+    /// Only resources with this tag
+    #[arg(long, value_name = "TAG", allow_hyphen_values = true, value_parser = Words)]
     tag: Option<String>,
-    /// So many at most
+    /// Maximum number of resources
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -39,8 +40,12 @@ pub(in crate::cli) struct List {
 
 impl List {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        if self.collection.is_some() && self.kind != Kind::Document {
-            let cause = format!("{} are in no collection", self.kind.plural());
+        let kind = match self.kind {
+            Shown::Resource(kind) => kind,
+            Shown::Plugin => return self.plugins(),
+        };
+        if self.collection.is_some() && kind != Kind::Document {
+            let cause = format!("{} do not belong to a collection", kind.plural());
             let hint = "`dgate list documents --collection NAME`";
             return Err(Failure::usage("--collection", cause, hint));
         }
@@ -55,18 +60,29 @@ impl List {
         ] {
             query.extend(value.as_ref().map(|v| format!("{name}={}", encoded(v))));
         }
-        let what = format!("list {}", self.kind);
-        let items = pages(&api, &kind_path(self.kind), &query, self.limit, &what)?;
+        let what = format!("list {kind}");
+        let items = pages(&api, &kind_path(kind), &query, self.limit, &what)?;
         let none = items.is_empty() && self.client.output.form == Form::Table;
         if none && !self.client.output.quiet {
-            super::output::note(&format!("there are no {}", self.kind.plural()));
+            super::output::note(&format!("there are no {}", kind.plural()));
         }
-        let people = |_: &Value| columns::table(self.kind, &items);
+        let people = |_: &Value| columns::table(kind, &items);
         Ok(self.client.output.show(&items.clone().into(), people)?)
+    }
+
+    fn plugins(&self) -> Result<(), Failure> {
+        if self.namespace.is_some() || self.collection.is_some() || self.tag.is_some() {
+            let cause =
+                "plugins are part of the gateway: they have no namespace, collection or tag";
+            let hint = "`dgate list plugins` shows all of them";
+            return Err(Failure::usage("list plugins", cause, hint));
+        }
+        let api = self.client.connection.open()?;
+        plugins::list(&api, self.limit, &self.client.output)
     }
 }
 
-/// Follows the cursors of a list to its end, or until there are `limit` items.
+/// Follows the pages of a list to its end, or until there are `limit` items.
 pub(super) fn pages(
     api: &Api,
     path: &str,
@@ -85,8 +101,7 @@ pub(super) fn pages(
         query.push(format!("limit={left}"));
         query.extend(cursor.as_ref().map(|c| format!("cursor={}", encoded(c))));
         let answer = api.get(&format!("{path}?{}", query.join("&")))?;
-        let mut page =
-            answer.or_fail(what, "`dgate healthcheck` says whether the gateway is well")?;
+        let mut page = answer.or_fail(what, "`dgate healthcheck` checks the gateway")?;
         if let Some(more) = page["items"].as_array_mut() {
             items.append(more);
         }
@@ -95,7 +110,7 @@ pub(super) fn pages(
             Value::String(next) => Some(next.clone()),
             other => Some(other.to_string()),
         };
-        // A cursor that stands still would go on for ever.
+        // A repeated cursor would cause an endless loop.
         if next.is_none() || next == cursor {
             items.truncate(limit.unwrap_or(usize::MAX));
             return Ok(items);
@@ -107,10 +122,10 @@ pub(super) fn pages(
 /// What names one resource.
 #[derive(clap::Args)]
 pub(super) struct One {
-    /// The kind, in singular, plural or short: ns dom svc rt mod col doc sec con
+    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con)
     #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
     kind: Kind,
-    /// namespace/name, or a name in namespace `default`; of documents [namespace/]collection/id
+    /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id
     #[arg(id = "resource", value_name = "KEY")]
     key: String,
 }
@@ -122,21 +137,32 @@ impl One {
 }
 
 pub(super) fn shows_what_there_is(kind: Kind) -> String {
-    format!("`dgate list {kind}` shows what there is")
+    format!("`dgate list {kind}` lists all of them")
 }
 
 /// Arguments of `dgate get`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Get {
-    #[command(flatten)]
-    one: One,
+    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con), or `plugin`
+    #[arg(value_name = "KIND", value_parser = ShownParser, hide_possible_values = true)]
+    kind: Shown,
+    /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id
+    #[arg(id = "resource", value_name = "KEY")]
+    key: String,
     #[command(flatten)]
     client: Client,
 }
 
 impl Get {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let target = self.one.target()?;
+        let kind = match self.kind {
+            Shown::Resource(kind) => kind,
+            Shown::Plugin => {
+                let api = self.client.connection.open()?;
+                return plugins::get(&api, &self.key, &self.client.output);
+            }
+        };
+        let target = Target::parse(kind, &self.key)?;
         let answer = self.client.connection.open()?.get(&target.path())?;
         let what = format!("get {target}");
         let value = answer.or_fail(&what, &shows_what_there_is(target.kind))?;
@@ -149,7 +175,7 @@ impl Get {
 pub(in crate::cli) struct Delete {
     #[command(flatten)]
     one: One,
-    /// Delete a namespace with all that it holds, or a collection with its documents
+    /// Also delete the contents of a namespace, or the documents of a collection
     #[arg(long)]
     cascade: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `dgate stats`: how much came, how long it took, and how often it failed.
+//! `dgate stats`: requests, latencies and errors.
 
 use serde_json::Value;
 
@@ -16,15 +16,12 @@ pub(in crate::cli) struct Stats {
 impl Stats {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let answer = self.client.connection.open()?.get("/api/v1/stats")?;
-        let stats = answer.or_fail(
-            "stats",
-            "`dgate healthcheck` says whether the gateway is well",
-        )?;
+        let stats = answer.or_fail("stats", "`dgate healthcheck` checks the gateway")?;
         Ok(self.client.output.show(&stats, tables)?)
     }
 }
 
-/// A table for each list of the answer; the columns that a gateway does not fill are left out.
+/// A table for each list in the response. Columns without values are omitted.
 fn tables(stats: &Value) -> String {
     let mut text = String::new();
     for list in ["namespaces", "routes", "services", "endpoints", "modules"] {
@@ -69,7 +66,7 @@ fn head(list: &'static str) -> &'static str {
     list.strip_suffix('s').unwrap_or(list)
 }
 
-/// What an entry is about: `namespace/name`, and the endpoint below.
+/// The subject of an entry: `namespace/name`, followed by the endpoint, or by the rollout of a candidate.
 fn name(item: &Value) -> String {
     let parts = [
         "namespace",
@@ -87,10 +84,13 @@ fn name(item: &Value) -> String {
         .filter(|w| !w.is_empty())
         .collect();
     words.dedup();
-    words.join("/")
+    match &item["rollout"] {
+        Value::Null => words.join("/"),
+        id => format!("{} (rollout {})", words.join("/"), plain(id)),
+    }
 }
 
-/// The first of some fields that is there, at the top or one level down.
+/// The first of several fields that exists, at the top level or one level below.
 fn find<'a>(item: &'a Value, names: &[&str]) -> &'a Value {
     let here = |value: &'a Value| {
         names
@@ -106,7 +106,7 @@ fn find<'a>(item: &'a Value, names: &[&str]) -> &'a Value {
     here(item).or_else(below).unwrap_or(&Value::Null)
 }
 
-/// A quantile in milliseconds, from a field that says its unit or is in seconds, as metrics are.
+/// A quantile in milliseconds. The field may contain its unit, or be in seconds as in metrics.
 fn latency(item: &Value, quantile: &str) -> String {
     let named = |parts: &dyn Fn(&str) -> String| find(item, &[&*parts(quantile)]).as_f64();
     let ms = named(&|q| format!("{q}_ms"))
@@ -138,7 +138,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn quantiles_are_found_where_they_may_stand() {
+    fn finds_quantiles_at_all_levels() {
         for item in [
             json!({"p50": 0.0015}),
             json!({"p50_ms": 1.5}),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_table_for_each_list() {
+    fn prints_a_table_for_each_list() {
         let stats = json!({
             "routes": [{"namespace": "a", "name": "r", "count": 3, "errors": 1, "p50": 0.001, "p99": 0.002}],
             "endpoints": [{"namespace": "a", "service": "s", "url": "http://x", "requests": 3}],

@@ -1,4 +1,4 @@
-//! Tables for people: columns as wide as what they hold, and no wider than the terminal.
+//! Tables whose columns fit their content and the terminal.
 
 use std::io::IsTerminal;
 
@@ -7,13 +7,13 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::output::{Paint, harmless};
 
-/// Columns between two of a table.
+/// Number of spaces between two columns.
 const GAP: usize = 2;
 
-/// What a column keeps when a terminal is too narrow.
+/// Minimum width of a column on a narrow terminal.
 const LEAST: usize = 8;
 
-/// A table that is being filled.
+/// A table in progress.
 pub(super) struct Table {
     head: Vec<&'static str>,
     rows: Vec<Vec<String>>,
@@ -27,7 +27,7 @@ impl Table {
         }
     }
 
-    /// Adds a row, a cell for each column.
+    /// Adds a row with one cell per column.
     pub(super) fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells.iter().map(|c| harmless(c)).collect());
     }
@@ -36,13 +36,13 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// As wide as the terminal, if stdout is one.
+    /// The table, limited to the width of the terminal if stdout is one.
     pub(super) fn text(&self) -> String {
         self.render(width(), Paint::for_stdout())
     }
 
     fn render(&self, limit: usize, paint: Paint) -> String {
-        // A column that says nothing in any row is left out.
+        // Omits columns that are empty in all rows.
         let shown: Vec<usize> = (0..self.head.len())
             .filter(|at| {
                 self.rows
@@ -87,7 +87,7 @@ impl Table {
     }
 }
 
-/// The columns of the terminal; without one, no limit.
+/// The width of the terminal. Unlimited without one.
 fn width() -> usize {
     let stdout = std::io::stdout();
     match terminal_size::terminal_size_of(&stdout) {
@@ -96,7 +96,7 @@ fn width() -> usize {
     }
 }
 
-/// The text, with `…` at its end if it is wider than `width`.
+/// Truncates a text to `width`, with `…` at the end.
 fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -115,7 +115,7 @@ fn cut(text: &str, width: usize) -> String {
     out
 }
 
-/// A value in a cell: texts as they are, lists with commas, maps as JSON.
+/// Formats a value for a cell: strings unchanged, lists with commas, maps as JSON.
 pub(super) fn plain(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -130,7 +130,7 @@ pub(super) fn plain(value: &Value) -> String {
     }
 }
 
-/// What stands for a map in a list: the name of a plugin, the URL of an endpoint, the only key of a credential.
+/// The short form of a map in a list: the name of a plugin, the URL of an endpoint, or the only key of a credential.
 fn name_of(value: &Value) -> Option<String> {
     let map = value.as_object()?;
     let named = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());
@@ -143,7 +143,7 @@ fn name_of(value: &Value) -> Option<String> {
     named.or_else(only).map(str::to_owned)
 }
 
-/// A time as people read it: `2026-01-31 12:00:00Z`.
+/// Formats a time: `2026-01-31 12:00:00Z`.
 pub(super) fn time(value: &Value) -> String {
     let text = value.as_str().unwrap_or_default();
     match (text.get(..10), text.get(11..19)) {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_line_up_and_empty_ones_are_left_out() {
+    fn aligns_columns_and_omits_empty_ones() {
         let text = table().render(usize::MAX, Paint::NONE);
         assert_eq!(
             text,
@@ -178,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_terminal_cuts_the_widest_column() {
+    fn narrow_terminals_truncate_the_widest_column() {
         let text = table().render(20, Paint::NONE);
         assert_eq!(text, "NAME  PATHS\na     /x, /y\n日本  /a/very/long/…\n");
     }
 
     #[test]
-    fn cells_show_what_tells_most() {
+    fn formats_values_for_cells() {
         let value = json!(["a", {"url": "http://x", "weight": 2}, {"name": "cors", "config": {}}, {"key": {"h": 1}}]);
         assert_eq!(plain(&value), "a, http://x, cors, key");
         assert_eq!(plain(&json!({"n": 1})), "{\"n\":1}");

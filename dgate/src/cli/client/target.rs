@@ -1,4 +1,4 @@
-//! What a command is about: a kind of resources as people write it, and the key of one.
+//! The subject of a command: a kind of resources, and the key of a resource.
 
 use std::fmt;
 
@@ -10,19 +10,19 @@ use super::failure::Failure;
 use crate::config::nearest;
 use crate::resource::Kind;
 
-/// All that is not unreserved in a URL (RFC 3986, 2.3): what is left over never ends a segment of a path.
+/// All characters except unreserved ones (RFC 3986, 2.3), so that none can end a path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// Percent-encodes a segment of a path, or a value of a query.
+/// Percent-encodes a path segment or a query value.
 pub(in crate::cli) fn encoded(text: &str) -> impl fmt::Display + '_ {
     utf8_percent_encode(text, SEGMENT)
 }
 
-/// Reads kinds in singular, plural and short, for clap.
+/// Parses the singular, plural and short names of kinds for clap.
 #[derive(Clone)]
 pub(super) struct KindParser;
 
@@ -36,31 +36,7 @@ impl TypedValueParser for KindParser {
         value: &std::ffi::OsStr,
     ) -> Result<Kind, clap::Error> {
         let text = value.to_string_lossy();
-        if let Some(kind) = Kind::parse(&text).or_else(|| Kind::parse(&text.to_lowercase())) {
-            return Ok(kind);
-        }
-        let mut error = clap::Error::new(ErrorKind::InvalidValue).with_cmd(cmd);
-        let strings = |kinds: &mut dyn Iterator<Item = &str>| {
-            ContextValue::Strings(kinds.map(str::to_owned).collect())
-        };
-        if let Some(arg) = arg {
-            let arg = ContextValue::String(arg.to_string());
-            error.insert(ContextKind::InvalidArg, arg);
-        }
-        error.insert(
-            ContextKind::InvalidValue,
-            ContextValue::String(text.clone().into_owned()),
-        );
-        let known = || Kind::ALL.iter().map(|k| k.singular());
-        error.insert(ContextKind::ValidValue, strings(&mut known()));
-        let both = known().chain(Kind::ALL.iter().map(|k| k.plural()));
-        if let Some(meant) = nearest(&text, both) {
-            error.insert(
-                ContextKind::SuggestedValue,
-                ContextValue::String(meant.to_owned()),
-            );
-        }
-        Err(error)
+        kind(&text).ok_or_else(|| unknown_kind(cmd, arg, &text, &[]))
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
@@ -71,7 +47,82 @@ impl TypedValueParser for KindParser {
     }
 }
 
-/// One resource.
+/// Everything that can be listed: resources and plugins.
+#[derive(Clone, Copy)]
+pub(super) enum Shown {
+    Resource(Kind),
+    Plugin,
+}
+
+/// The singular and the plural.
+const PLUGIN: [&str; 2] = ["plugin", "plugins"];
+
+/// Parses the names of everything that can be listed, for clap.
+#[derive(Clone)]
+pub(super) struct ShownParser;
+
+impl TypedValueParser for ShownParser {
+    type Value = Shown;
+
+    fn parse_ref(
+        &self,
+        cmd: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &std::ffi::OsStr,
+    ) -> Result<Shown, clap::Error> {
+        let text = value.to_string_lossy();
+        if PLUGIN.contains(&&*text.to_lowercase()) {
+            return Ok(Shown::Plugin);
+        }
+        let found = kind(&text).map(Shown::Resource);
+        found.ok_or_else(|| unknown_kind(cmd, arg, &text, &PLUGIN))
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        let [plugin, plugins] = PLUGIN;
+        let plugin = PossibleValue::new(plugin).alias(plugins);
+        Some(Box::new(KindParser.possible_values()?.chain([plugin])))
+    }
+}
+
+fn kind(text: &str) -> Option<Kind> {
+    Kind::parse(text).or_else(|| Kind::parse(&text.to_lowercase()))
+}
+
+/// The error for an unknown kind. `more` contains additional valid names in singular and plural.
+fn unknown_kind(
+    cmd: &clap::Command,
+    arg: Option<&clap::Arg>,
+    text: &str,
+    more: &[&'static str],
+) -> clap::Error {
+    let mut error = clap::Error::new(ErrorKind::InvalidValue).with_cmd(cmd);
+    if let Some(arg) = arg {
+        let arg = ContextValue::String(arg.to_string());
+        error.insert(ContextKind::InvalidArg, arg);
+    }
+    let invalid = ContextValue::String(text.to_owned());
+    error.insert(ContextKind::InvalidValue, invalid);
+    let singular = Kind::ALL.iter().map(|kind| kind.singular());
+    let known: Vec<_> = singular.chain(more.first().copied()).collect();
+    let listed = known.iter().map(|&kind| kind.to_owned()).collect();
+    error.insert(ContextKind::ValidValue, ContextValue::Strings(listed));
+    let plural = Kind::ALL.iter().map(|kind| kind.plural());
+    let all = known.into_iter().chain(plural).chain(more.get(1).copied());
+    if let Some(meant) = nearest(text, all) {
+        let meant = ContextValue::String(meant.to_owned());
+        error.insert(ContextKind::SuggestedValue, meant);
+    } else if let Some((first, key)) = text.split_once('/')
+        && let Some(kind) = kind(first)
+    {
+        let tip = format!("the kind and the key are two words: {kind} {key}");
+        let tip = ContextValue::StyledStrs(vec![tip.into()]);
+        error.insert(ContextKind::Suggested, tip);
+    }
+    error
+}
+
+/// A resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) kind: Kind,
@@ -79,11 +130,11 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Reads a key as people write it.
+    /// Parses a key.
     pub(super) fn parse(kind: Kind, key: &str) -> Result<Self, Failure> {
         let segments = match kind.singular() {
             "namespace" => read(key, 1, 1),
-            // An id may hold slashes: what comes third is the rest.
+            // The id of a document may contain slashes, so it is the whole rest.
             "document" => read(key, 3, 3),
             _ => read(key, 2, usize::MAX),
         };
@@ -98,13 +149,13 @@ impl Target {
             Some(segments) => Ok(Self { kind, segments }),
             None => Err(Failure::usage(
                 format_args!("`{key}` as a {kind}"),
-                "not a key",
+                "invalid key",
                 form,
             )),
         }
     }
 
-    /// Its address in the Admin API.
+    /// The path of the resource in the Admin API.
     pub(super) fn path(&self) -> String {
         let mut path = kind_path(self.kind);
         for segment in &self.segments {
@@ -113,7 +164,7 @@ impl Target {
         path
     }
 
-    /// Its key, as changes name it.
+    /// The key in the same form as in changes.
     pub(super) fn key(&self) -> String {
         self.segments.join("/")
     }
@@ -125,12 +176,12 @@ impl fmt::Display for Target {
     }
 }
 
-/// The address of a kind in the Admin API.
+/// The path of a kind in the Admin API.
 pub(super) fn kind_path(kind: Kind) -> String {
     format!("/api/v1/{}", kind.singular())
 }
 
-/// Splits a key into `count` segments, the first of which may be left out. `limit` is how often it is split at most.
+/// Splits a key into `count` segments, of which the first is optional. `limit` is the maximum number of parts.
 fn read(key: &str, count: usize, limit: usize) -> Option<Vec<String>> {
     let mut segments: Vec<String> = key.splitn(limit, '/').map(str::to_owned).collect();
     if segments.len() + 1 == count {
@@ -148,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bare_name_is_in_namespace_default() {
+    fn names_without_namespace_belong_to_default() {
         let path = |kind, key| Target::parse(kind, key).ok().map(|t| t.path());
         for (kind, key, wanted) in [
             (Kind::Service, "a/b", Some("/api/v1/service/a/b")),
@@ -170,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_documents_key_is_its_id() {
+    fn document_ids_may_contain_slashes() {
         for (key, wanted) in [
             ("n/c/a/b@c d", Some(["n", "c", "a/b@c d"])),
             ("c/x", Some(["default", "c", "x"])),

@@ -1,5 +1,5 @@
-//! `dgate put` and `dgate patch`: one resource, from fields on the command line and in a file. `put` replaces it as a
-//! whole and says what that took away; `patch` changes what is given.
+//! `dgate put` and `dgate patch`: write one resource with fields from the command line and a file. `put` replaces it
+//! completely and reports removed fields; `patch` changes only the given fields.
 
 use std::path::{Path, PathBuf};
 
@@ -19,26 +19,26 @@ use crate::resource::{Kind, READ_ONLY};
 pub(in crate::cli) struct Write {
     #[command(flatten)]
     one: One,
-    /// name=text, name:=json, name=@file or name:=@file; `timeouts.request=5s` sets a field of a field
+    /// name=text, name:=json, name=@file or name:=@file; `timeouts.request=5s` sets a nested field
     #[arg(value_name = "FIELD=VALUE")]
     fields: Vec<String>,
-    /// A file with the fields (YAML, JSON or TOML by its extension, `-` for stdin); those above win over it
+    /// File with fields (YAML, JSON or TOML by its extension, `-` for stdin); fields on the command line override it
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     file: Option<PathBuf>,
     #[command(flatten)]
     client: Client,
 }
 
-/// A file with fields, and its name.
+/// A file with fields and its name.
 type Given = Option<(String, Node)>;
 
 impl Write {
-    /// Replaces the resource, or makes it.
+    /// Creates or replaces the resource.
     pub(super) fn put(&self) -> Result<(), Failure> {
         self.send(Method::PUT, "put")
     }
 
-    /// Changes these fields of it.
+    /// Changes the given fields.
     pub(super) fn patch(&self) -> Result<(), Failure> {
         self.send(Method::PATCH, "patch")
     }
@@ -56,12 +56,18 @@ impl Write {
         if body.is_null() {
             body = json!({});
         }
-        fields::set(&mut body, &self.fields)?;
+        fields::set(&mut body, &self.fields, &target.kind.schema())?;
         let api = self.client.connection.open()?;
-        // Documents count their writes; of the others the revision tells whether this one changed anything.
+        // Documents have a version. For other resources, the revision shows whether something has changed.
         let before = match target.kind {
             Kind::Document => Value::Null,
-            _ => api.get(&target.path())?.json().unwrap_or_default(),
+            _ => match api.get(&target.path())?.json() {
+                // Does not send data to another server.
+                Err(problem) if problem.is_foreign() => {
+                    return Err(problem.of(&what, "", Diagnostic::to_string));
+                }
+                before => before.unwrap_or_default(),
+            },
         };
         let replaces = method == Method::PUT;
         let answer = api.call(method, &target.path(), Some(&body))?;
@@ -73,7 +79,7 @@ impl Write {
         let lost = lost(&before, &value, &body);
         if replaces && !lost.is_empty() && !self.client.output.quiet {
             let line = format!(
-                "took away: {} (use dgate patch to change some fields only)",
+                "removed: {} (use dgate patch to change only some fields)",
                 lost.join(", ")
             );
             super::output::note(&line);
@@ -85,7 +91,7 @@ impl Write {
             (_, true) => "nothing to change:",
             _ => "updated",
         };
-        // Documents are no part of revisions.
+        // Documents are not part of revisions.
         let number = match target.kind {
             Kind::Document => "version",
             _ => "revision",
@@ -99,17 +105,26 @@ impl Write {
 
     fn refused(&self, problem: Problem, target: &Target, what: &str, file: &Given) -> Failure {
         let of_file = self.fields.iter().find_map(|field| fields::of_file(field));
+        let names = self.fields.iter().find_map(|field| fields::is_file(field));
         let hint = if problem.status == StatusCode::NOT_FOUND {
             format!(
-                "{}; `dgate put` makes a new one",
+                "{}; `dgate put` creates a new one",
                 shows_what_there_is(target.kind)
             )
-        } else if problem.expects_another_type() {
-            "`name=value` is text: numbers, lists and so on are `name:=json`".to_owned()
+        } else if problem.is_about("plugins") {
+            "nothing was changed; `dgate plugin add` adds one plugin and keeps the others"
+                .to_owned()
+        } else if problem.expects_more() {
+            "a field of a map is written `map.field=value`, a whole map or a list of maps `name:=json`"
+                .to_owned()
         } else if let Some(name) = of_file {
             format!("the text of a file is `{name}=@FILE` here")
+        } else if let Some((name, file)) = names.filter(|(name, _)| problem.is_about(name)) {
+            format!("`{name}=@{file}` takes the text of the file")
+        } else if problem.is_about("service") {
+            "nothing was changed; `dgate put service NAME urls=URL` creates a service".to_owned()
         } else if problem.names_namespace() && target.kind != Kind::Namespace {
-            "nothing was changed; `dgate put namespace NAME` makes a namespace".to_owned()
+            "nothing was changed; `dgate put namespace NAME` creates a namespace".to_owned()
         } else {
             "nothing was changed".to_owned()
         };
@@ -122,7 +137,7 @@ impl Write {
     }
 }
 
-/// Says what looks wrong with what was written and is not.
+/// Prints the warnings in a response.
 pub(super) fn warn(answer: &Value) {
     for warning in answer["warnings"].as_array().into_iter().flatten() {
         let text = |name: &str| warning[name].as_str().unwrap_or_default();
@@ -136,7 +151,7 @@ pub(super) fn warn(answer: &Value) {
     }
 }
 
-/// The fields that were there before and are not any more, without those that were `given`, such as an empty list.
+/// The removed fields, except those in `given`, such as an empty list.
 fn lost(before: &Value, after: &Value, given: &Value) -> Vec<String> {
     let mut lost = Vec::new();
     for (name, old) in before.as_object().into_iter().flatten() {
@@ -152,7 +167,11 @@ fn lost(before: &Value, after: &Value, given: &Value) -> Vec<String> {
     lost
 }
 
-/// Reads a file with the fields of one resource: variables and `…_file` work as in a bundle.
+/// Fields that the gateway adds to every resource and that `dgate get` prints.
+const PRINTED: [&str; 2] = ["created_at", "updated_at"];
+
+/// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle. The output of
+/// `dgate get` is stored unchanged.
 fn read_one(path: &Path, kind: Kind, what: &str) -> Result<Node, Failure> {
     let failed = |error: config::ConfigError| bundle::unread(what, &[error]);
     let resource = bundle::read(path).map_err(failed)?;
@@ -169,6 +188,22 @@ fn read_one(path: &Path, kind: Kind, what: &str) -> Result<Node, Failure> {
     )]));
     let environment = Environment::of_process();
     let source = bundle::source(path);
+    let only = |tree: &Node| {
+        let only = tree.at(&format!("/{}/0", kind.plural()));
+        only.cloned().unwrap_or(Node::new(config::Value::Null))
+    };
+    let declared = only(&tree);
+    if !names_files && PRINTED.iter().all(|name| declared.get(name).is_some()) {
+        if !environment.substitute(&mut tree).is_empty() || only(&tree) != declared {
+            let line = format!(
+                "{} was printed by `dgate get`, so `${{NAME}}` in it stays as it is; without the field updated_at it \
+                 stands for a variable",
+                source.display()
+            );
+            super::output::note(&line);
+        }
+        return Ok(declared);
+    }
     if names_files {
         tree = config::bundle(&source, tree, &environment)
             .map_err(failed)?
@@ -179,8 +214,7 @@ fn read_one(path: &Path, kind: Kind, what: &str) -> Result<Node, Failure> {
             return Err(failed(config::ConfigError::invalid(Some(&source), errors)));
         }
     }
-    let only = tree.at(&format!("/{}/0", kind.plural()));
-    Ok(only.cloned().unwrap_or(Node::new(config::Value::Null)))
+    Ok(only(&tree))
 }
 
 #[cfg(test)]
@@ -188,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_write_took_away_is_what_nobody_gave() {
+    fn reports_only_fields_that_were_not_given() {
         let before = json!({
             "name": "m", "revision": 1, "warnings": [], "tags": ["a"], "permissions": {"net": []},
             "timeouts": {"request": "1s", "connect": "1s"},

@@ -1,4 +1,5 @@
-//! A folder as a configuration: its `dgate.yaml`, or else its modules, each with a route if it can answer.
+//! Treats a folder as a configuration: its `dgate.yaml`, or its modules. Each module that can respond gets a route, and
+//! the others run in front of `--upstream`.
 
 use crate::config::{
     self, Config, ConfigError, Diagnostic, Environment, Files, Loaded, Node, Problem, Span,
@@ -12,20 +13,34 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The configuration of a folder, if there is one of these in it.
+/// The names of a configuration file in a folder.
 const CONFIG: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
 
-/// Reads a folder.
-pub(super) fn load(dir: &Path) -> Result<Loaded, StartError> {
+/// The name of the service for `--upstream` and of its route.
+const UPSTREAM: &str = "upstream";
+
+/// Loads a folder.
+pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartError> {
     let mut files = CONFIG.iter().map(|name| dir.join(name));
-    match files.find(|path| path.is_file()) {
-        Some(file) => Ok(config::load_file(&file, &Environment::of_process())?),
-        None => modules(dir),
+    match (files.find(|path| path.is_file()), upstream) {
+        (Some(file), None) => Ok(config::load_file(&file, &Environment::of_process())?),
+        (Some(file), Some(url)) => {
+            let detail = format!(
+                "this file defines the services: add one with `urls: [{url}]`, or remove --upstream"
+            );
+            let problem = Problem {
+                diagnostic: Diagnostic::new("", Span::NONE, detail),
+                variable: None,
+                file: Some(file),
+            };
+            Err(ConfigError::of(None, vec![problem]).into())
+        }
+        (None, upstream) => modules(dir, upstream),
     }
 }
 
-/// The modules of a folder that has no configuration.
-fn modules(dir: &Path) -> Result<Loaded, StartError> {
+/// Loads the modules of a folder without a configuration.
+fn modules(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartError> {
     let found = find(dir)?;
     let mut files = Files::new();
     let (mut list, mut routes) = (Vec::new(), Vec::new());
@@ -41,11 +56,19 @@ fn modules(dir: &Path) -> Result<Loaded, StartError> {
             routes.push(json!({"name": name, "paths": [format!("/{name}/**")], "modules": [name]}));
         }
     }
-    let bundle = json!({
+    let mut bundle = json!({
         "namespaces": [{"name": "default"}],
         "modules": list,
-        "routes": routes,
     });
+    if let Some(url) = upstream {
+        let others: Vec<_> = found.keys().filter(|n| !answering.contains(n)).collect();
+        // Most applications compare `Host` with the address in the browser.
+        bundle["services"] = json!([{"name": UPSTREAM, "urls": [url], "preserve_host": true}]);
+        routes.push(
+            json!({"name": UPSTREAM, "paths": ["/**"], "service": UPSTREAM, "modules": others}),
+        );
+    }
+    bundle["routes"] = routes.into();
     Ok(Loaded {
         config: Config::default(),
         resources: Some(Node::from_json(&bundle)),
@@ -55,7 +78,7 @@ fn modules(dir: &Path) -> Result<Loaded, StartError> {
     })
 }
 
-/// What is wrong with the names of files, a line for each: they are no modules, and the others are served.
+/// Returns a message for each file that cannot be a module because of its name. The other files are served.
 pub(super) fn left_out(dir: &Path) -> Vec<String> {
     let files = sources(dir).unwrap_or_default();
     let line = |path: &PathBuf| {
@@ -68,7 +91,7 @@ pub(super) fn left_out(dir: &Path) -> Vec<String> {
     files.iter().filter_map(line).collect()
 }
 
-/// Each `*.ts` and `*.js`, other than tests and types.
+/// All `*.ts` and `*.js` files except tests and type declarations.
 fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -82,7 +105,7 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
         if name.is_none_or(other) || !path.is_file() {
             continue;
         }
-        // As people write it.
+        // The form that people use.
         files.push(path.strip_prefix("./").map(Path::to_owned).unwrap_or(path));
     }
     files.sort();
@@ -91,7 +114,7 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 type Found = BTreeMap<String, (PathBuf, Module)>;
 
-/// The modules, by the names of their files.
+/// The modules by the names of their files.
 fn find(dir: &Path) -> Result<Found, StartError> {
     let mut found = Found::new();
     let mut problems = Vec::new();
@@ -107,14 +130,14 @@ fn find(dir: &Path) -> Result<Found, StartError> {
         };
         let source = match read_source(&path) {
             Ok(source) => source,
-            // Editors replace a file by another: it is there again at the next look.
+            // Editors replace files when they save, so the file will be there again at the next attempt.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) => return Err(StartError::io(path.display().to_string())(error)),
         };
         let module = Module::new("default", &*name, language, source);
         if let Some((first, _)) = found.get(&*name) {
             let first = first.file_name().unwrap_or_default().to_string_lossy();
-            let detail = format!("{first} is a module of the same name: rename one of them");
+            let detail = format!("{first} is a module with the same name: rename one of them");
             problems.push(Problem {
                 diagnostic: Diagnostic::new("", Span::NONE, detail),
                 variable: None,
@@ -130,7 +153,7 @@ fn find(dir: &Path) -> Result<Found, StartError> {
     }
 }
 
-/// The modules that have a `requestHandler`; none when they do not compile, which is told when they are applied.
+/// The modules with a `requestHandler`. Empty if they do not compile, which is reported when they are applied.
 fn answering(found: &Found) -> Vec<String> {
     let sources: Vec<_> = found
         .values()

@@ -1,19 +1,23 @@
-//! `dgate dev`: serves a folder, and takes over what was saved.
+//! `dgate dev`: serves a folder and applies saved changes.
 //!
-//! Every save goes the way of SIGHUP: the folder is read as a configuration, and taken over as a whole or not at
-//! all. What is wrong is told once, and the last good version goes on serving.
+//! Each save has the same effect as SIGHUP: the folder is loaded as a configuration, and either applied completely or
+//! not at all. An error is reported once, and the last valid version keeps running.
 
 mod folder;
 mod watch;
 
 use super::module::{Texts, report};
-use super::{complain, logging, serve};
+use super::{complain, refused};
 use crate::admin::Admin;
 use crate::config::{Limit, ListenAddr, Loaded};
 use crate::gateway::{DGate, StartError};
 use crate::js::{Engine, Outside, Said};
 use crate::resource::{Key, Kind, Spec, State};
 use crate::server::{Inherited, Server};
+use crate::start::listeners::listeners;
+use crate::start::reload::take_over;
+use crate::start::signals::Signals;
+use crate::start::{Builder, control_runtime, logging};
 use arc_swap::ArcSwap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,18 +27,22 @@ use watch::Watch;
 /// Arguments of `dgate dev`.
 #[derive(clap::Args)]
 pub(super) struct Dev {
-    /// The folder with the modules
+    /// Folder with the modules
     #[arg(value_name = "DIR", default_value = ".", value_hint = clap::ValueHint::DirPath)]
     dir: PathBuf,
-    /// Where the proxy listens [default: proxy.listen, or 127.0.0.1:8080]
+    /// Service for all requests that no requestHandler answers, such as http://localhost:3000. They pass the hooks of
+    /// the other modules
+    #[arg(short, long, value_name = "URL")]
+    upstream: Option<String>,
+    /// Address of the proxy [default: proxy.listen, or 127.0.0.1:8080]
     #[arg(short, long, value_name = "ADDR")]
     listen: Option<ListenAddr>,
-    /// Where the Admin API listens, or `none` [default: admin.listen, or 127.0.0.1:9080]
+    /// Address of the Admin API, or `none` [default: admin.listen, or 127.0.0.1:9080]
     #[arg(short, long, value_name = "ADDR")]
     admin: Option<Limit<ListenAddr>>,
 }
 
-/// Shows the lines of the source that an exception came from; the log itself has the exception.
+/// Shows the source lines for exceptions, in addition to the log.
 #[derive(Default)]
 struct Listener(ArcSwap<Texts>);
 
@@ -49,42 +57,38 @@ impl Outside for Listener {
 }
 
 impl Dev {
-    pub(super) fn run(self) -> ExitCode {
+    pub(super) fn run(self, program: Builder) -> ExitCode {
         if !self.dir.is_dir() {
-            let what = format!("{} is no folder", self.dir.display());
+            let what = format!("{} is not a folder", self.dir.display());
             complain(
                 &what,
                 Some("`dgate dev DIR` serves the modules in a folder"),
             );
             return ExitCode::FAILURE;
         }
-        // Without it there is no address to listen at. Modules that are wrong are reported, and watched.
+        // The listen address is needed now. Errors in modules are reported later, and the folder is watched.
         let loaded = match self.load() {
             Ok(loaded) => loaded,
-            Err(error) => return serve::refused(&error),
+            Err(error) => return refused(&error),
         };
-        let _log = logging::init(&loaded.config.log);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name("dgate-control")
-            .enable_all()
-            .build();
-        let result = match runtime {
-            Ok(runtime) => runtime.block_on(self.serve(loaded)),
-            Err(error) => Err(StartError::io("start the runtime")(error)),
+        let _log = match logging::init(&loaded.config.log) {
+            Ok(log) => log,
+            Err(error) => return refused(&error),
         };
+        let result =
+            control_runtime().and_then(|runtime| runtime.block_on(self.serve(program, loaded)));
         match result {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => serve::refused(&error),
+            Err(error) => refused(&error),
         }
     }
 
-    /// Reads the folder.
+    /// Loads the folder.
     fn load(&self) -> Result<Loaded, StartError> {
-        let mut loaded = folder::load(&self.dir)?;
+        let mut loaded = folder::load(&self.dir, self.upstream.as_deref())?;
         let config = &mut loaded.config;
         config.proxy.expose_module_errors = true;
-        // A trial begins anew each time, and leaves alone what a gateway has stored.
+        // Each run starts without the state of earlier ones, and does not change the storage of a gateway.
         config.storage = None;
         if let Some(address) = self.listen {
             config.proxy.listen = vec![address];
@@ -95,11 +99,11 @@ impl Dev {
         Ok(loaded)
     }
 
-    /// Reads the folder such that no later change of it is missed.
+    /// Loads the folder without missing changes.
     fn look(&self, watch: &mut Watch) -> Result<Loaded, StartError> {
         loop {
             let loaded = self.load();
-            // What is watched only now may have changed since it was read.
+            // Files that are newly watched may have changed since they were read.
             match &loaded {
                 Ok(found) if watch.also(found.files.values()) => {}
                 _ => return loaded,
@@ -107,22 +111,23 @@ impl Dev {
         }
     }
 
-    async fn serve(self, loaded: Loaded) -> Result<(), StartError> {
-        let mut signals = serve::Signals::new().map_err(StartError::io("signal handlers"))?;
+    async fn serve(self, program: Builder, loaded: Loaded) -> Result<(), StartError> {
+        let mut signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
         let config = loaded.config;
         let listener = Arc::new(Listener::default());
-        // Nothing of the folder yet: what is wrong with it must not keep it from being watched.
-        let builder = DGate::builder().config(config.clone());
+        // Without the content of the folder, so that errors in it do not prevent watching.
+        let builder = program.config(config.clone());
         let builder = match loaded.source {
             Some(_) => builder.outside(listener.clone()),
-            // No file declares collections: whatever modules name is there.
+            // Without a file, there are no declared collections, so modules may use any name.
             None => builder.engine(Engine::within(listener.clone(), None, None)),
         };
         let gateway = builder.build_now()?;
         let mut inherited = Inherited::of_process();
-        let listen = serve::listeners(&config, &loaded.base_dir, loaded.source.as_deref())?;
-        let server = Server::start_all(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let listen = listeners(&config, &loaded.base_dir, loaded.source.as_deref())?;
+        // A browser that is quicker than the first revision waits for it.
+        let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
         let admin = match config.admin.listen {
             Limit::Of(address) => {
                 let bound = std::net::TcpListener::bind(address.get())
@@ -147,6 +152,7 @@ impl Dev {
             gateway: &gateway,
             server: &server,
             listener: &listener,
+            serves: false,
             told: None,
             left_out: Vec::new(),
         };
@@ -167,24 +173,26 @@ impl Dev {
     }
 }
 
-/// What one look at the folder needs.
+/// The state for processing a change.
 struct Turn<'a> {
     gateway: &'a DGate,
     server: &'a Server,
     listener: &'a Listener,
-    /// What was wrong at the last look.
+    /// Whether there was a revision to serve.
+    serves: bool,
+    /// The error after the last change.
     told: Option<String>,
-    /// The files that were no modules at the last look.
+    /// The skipped files after the last change.
     left_out: Vec<String>,
 }
 
 impl Turn<'_> {
-    /// Takes over what was read, or says what is wrong.
+    /// Applies the loaded folder, or reports the error.
     fn take(&mut self, loaded: Result<Loaded, StartError>) {
         if let Ok(loaded) = &loaded {
             let texts = Texts::new(loaded.files.values().cloned());
             self.listener.0.store(Arc::new(texts));
-            // A configuration names its modules itself.
+            // A configuration lists its modules explicitly.
             let left_out = match loaded.source {
                 Some(_) => Vec::new(),
                 None => folder::left_out(&loaded.base_dir),
@@ -195,9 +203,11 @@ impl Turn<'_> {
             self.left_out = left_out;
         }
         let before = self.gateway.control().state();
-        let taken = loaded.and_then(|loaded| serve::take_over(self.gateway, self.server, &loaded));
+        let taken = loaded.and_then(|loaded| take_over(self.gateway, self.server, &loaded));
         match taken {
             Ok(()) => {
+                self.serves = true;
+                self.server.release();
                 let after = self.gateway.control().state();
                 if after.revision() != before.revision() {
                     eprintln!(
@@ -206,19 +216,24 @@ impl Turn<'_> {
                         changes(&before, &after)
                     );
                 } else if self.told.is_some() {
-                    eprintln!("dgate: as before the error: revision {}", after.revision());
+                    eprintln!(
+                        "dgate: no more errors, still at revision {}",
+                        after.revision()
+                    );
                 }
                 self.told = None;
             }
             Err(error) => {
                 let text = report(&error);
-                // Files that have nothing to do with it are saved too.
+                // Unrelated files are also saved, so the same error is not reported again.
                 if self.told.as_ref() != Some(&text) {
                     eprintln!("{text}");
-                    complain(
-                        &format!("refused: revision {} goes on", before.revision()),
-                        None,
-                    );
+                    let now = match self.serves {
+                        true => format!("rejected: revision {} stays active", before.revision()),
+                        false => "nothing is served yet: requests wait until you fix the error"
+                            .to_owned(),
+                    };
+                    complain(&now, None);
                     self.told = Some(text);
                 }
             }
@@ -226,7 +241,7 @@ impl Turn<'_> {
     }
 }
 
-/// What a revision changed: `module hello, route hello (/hello/**)`.
+/// The changes of a revision: `module hello, route hello (/hello/**)`.
 fn changes(before: &State, after: &State) -> String {
     let new = after.all().filter(|(key, stored)| {
         key.kind != Kind::Namespace && before.get(key).is_none_or(|old| !Arc::ptr_eq(old, stored))
@@ -236,7 +251,7 @@ fn changes(before: &State, after: &State) -> String {
         _ => named(key),
     });
     let gone = before.all().filter(|(key, _)| after.get(key).is_none());
-    let gone = gone.map(|(key, _)| format!("{} is gone", named(key)));
+    let gone = gone.map(|(key, _)| format!("{} removed", named(key)));
     let all: Vec<_> = new.chain(gone).collect();
     match all.is_empty() {
         true => "nothing to serve".to_owned(),

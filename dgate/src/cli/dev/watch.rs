@@ -1,5 +1,5 @@
-//! When something in a folder was saved. Folders are watched, not files: editors save by putting another file in
-//! the place of the old one.
+//! Detects saved files in folders. It watches folders and not files, because editors replace the old file with a new
+//! one.
 
 use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::collections::BTreeSet;
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// A save is several events, and several files are often saved at once.
+/// One save causes several events, and several files are often saved together.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// The longest that events one after the other are waited for.
+/// Maximum total time to wait for the end of consecutive events.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// See the top of this file.
+/// Watches folders, as described at the top of this file.
 pub(super) struct Watch {
     watcher: RecommendedWatcher,
     events: mpsc::Receiver<()>,
@@ -22,10 +22,10 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) fn new(dir: &Path) -> std::io::Result<Self> {
-        // One that waits stands for all that come until it is taken.
+        // One waiting event represents all events until it is taken.
         let (send, events) = mpsc::channel(1);
         let heard = move |event: notify::Result<Event>| {
-            // Reading is an event too.
+            // Reading a file also causes an event.
             let reading = |kind: EventKind| matches!(kind, EventKind::Access(_));
             if event.is_ok_and(|event| reading(event.kind)) {
                 return;
@@ -42,14 +42,14 @@ impl Watch {
         Ok(watch)
     }
 
-    /// Watches the folders of these files too; says whether one of them was not watched before.
+    /// Also watches the folders of these files. Returns whether one of them is new.
     pub(super) fn also<'a>(&mut self, files: impl Iterator<Item = &'a PathBuf>) -> bool {
         let mut new = false;
         for folder in files.filter_map(|file| file.parent()) {
             match self.add(folder) {
                 Ok(added) => new |= added,
                 Err(error) => {
-                    tracing::warn!(folder = %folder.display(), %error, "a folder is not watched");
+                    tracing::warn!(folder = %folder.display(), %error, "cannot watch a folder");
                 }
             }
         }
@@ -61,7 +61,7 @@ impl Watch {
             true => Path::new("."),
             false => folder,
         };
-        // The same folder is often written in several ways.
+        // The same folder may have several paths.
         let folder = folder.canonicalize().map_err(notify::Error::io)?;
         if self.folders.contains(&folder) {
             return Ok(false);
@@ -71,10 +71,10 @@ impl Watch {
         Ok(true)
     }
 
-    /// Waits for a change, and then until it is quiet.
+    /// Waits for a change, and then until there are no further events.
     pub(super) async fn changed(&mut self) {
         if self.events.recv().await.is_none() {
-            // The watcher's thread is gone: signals still work.
+            // The watcher's thread has ended. Signals still work.
             return std::future::pending().await;
         }
         let more = async {

@@ -1,18 +1,20 @@
-//! `dgate module run`: one request through one module, without a listener.
+//! `dgate module run`: sends one request through a module, without a listener.
 
+use super::secrets::{self, Secrets};
 use super::show::{Texts, report};
 use super::sources::Sources;
-use crate::cli::{INVALID, complain, demo};
+use crate::cli::{INVALID, complain};
 use crate::config::Node;
 use crate::gateway::{DGate, Declared, StartError, apply_bundle};
-use crate::js::{Engine, Outside, Said};
+use crate::js::{Engine, MemorySecrets, Outside, Said};
+use crate::start::demo;
 use bytes::Bytes;
 use dgate_core::{Body, Request, Response};
 use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use serde_json::json;
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,28 +26,29 @@ pub(in crate::cli) struct Run {
     /// The module (.ts or .js)
     #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
-    /// The request: method, and path with query; the method may be left out
+    /// Method, and path with query; the method can be left out
     #[arg(short, long, value_name = "METHOD PATH", default_value = "GET /", value_parser = line)]
     request: (Method, Uri),
-    /// A header of the request, `Host` too; may be given several times
+    /// Header of the request, also `Host`; repeatable
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = field)]
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// The body of the request, or @FILE for one in a file
+    /// Body of the request, or @FILE to read it from a file
     #[arg(short, long, value_name = "TEXT|@FILE", allow_hyphen_values = true)]
     body: Option<String>,
-    /// Where to send what the module lets through, instead of the echo
+    /// Upstream for requests that the module does not answer, instead of an echo
     #[arg(short, long, value_name = "URL", value_hint = clap::ValueHint::Url)]
     upstream: Option<String>,
-    /// The path pattern of the route, such as /users/{id}
+    /// Path pattern of the route, such as /users/{id}
     #[arg(short, long, value_name = "PATTERN", default_value = "/**")]
     path: String,
-    /// A host or host:port that `fetch` may reach, as in permissions.net; may be given several times. Left out: every
-    /// public address
+    /// Host or host:port that `fetch` can reach, as in permissions.net; repeatable. By default, every public address
     #[arg(long = "permit-net", value_name = "HOST")]
     permit_net: Vec<String>,
+    #[command(flatten)]
+    secrets: secrets::Options,
 }
 
-/// Reads `METHOD PATH` or `PATH`.
+/// Parses `METHOD PATH` or `PATH`.
 fn line(text: &str) -> Result<(Method, Uri), String> {
     let (method, path) = match text.trim().split_once(char::is_whitespace) {
         Some((method, path)) => (method, path.trim()),
@@ -53,15 +56,15 @@ fn line(text: &str) -> Result<(Method, Uri), String> {
     };
     let method = method
         .parse()
-        .map_err(|_| format!("`{method}` is no method: write `GET /path`"))?;
+        .map_err(|_| format!("invalid method `{method}`: write `GET /path`"))?;
     if !path.starts_with('/') {
-        return Err(format!("`{path}` is no path: it begins with `/`"));
+        return Err(format!("invalid path `{path}`: it must start with `/`"));
     }
     let uri = path.parse().map_err(|e| format!("`{path}`: {e}"))?;
     Ok((method, uri))
 }
 
-/// Reads `Name: value`.
+/// Parses `Name: value`.
 fn field(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let (name, value) = text
         .split_once(':')
@@ -71,7 +74,7 @@ fn field(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     Ok((name, value))
 }
 
-/// Prints what modules log, and keeps what they failed with.
+/// Prints the log output of modules, and stores their errors.
 struct Listener {
     texts: Texts,
     failed: Mutex<Vec<String>>,
@@ -118,6 +121,10 @@ impl Run {
                 },
             },
         };
+        let secrets = match self.secrets.read() {
+            Ok(secrets) => secrets,
+            Err(error) => return failed(&error),
+        };
         let mut sources = Sources::default();
         let name = match sources.add(&self.file, None) {
             Ok(name) => name,
@@ -127,7 +134,10 @@ impl Run {
             texts: sources.texts(),
             failed: Mutex::default(),
         });
-        let mut gateway = match self.gateway(&sources, &name, listener.clone()).await {
+        let mut gateway = match self
+            .gateway(&sources, &name, listener.clone(), secrets)
+            .await
+        {
             Ok(gateway) => gateway,
             Err(error @ StartError::Config(_)) => {
                 eprintln!("{}", report(&error));
@@ -140,7 +150,7 @@ impl Run {
         let Ok(response) = gateway.call(request).await;
         let broken = match print(response).await {
             Ok(broken) => broken,
-            // Whoever reads has seen enough.
+            // The reader has closed the output.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => None,
             Err(error) => return failed(&format!("write to stdout: {error}")),
         };
@@ -156,6 +166,7 @@ impl Run {
         sources: &Sources,
         name: &str,
         listener: Arc<Listener>,
+        secrets: Secrets,
     ) -> Result<DGate, StartError> {
         let upstream = match &self.upstream {
             Some(url) => url.clone(),
@@ -166,10 +177,17 @@ impl Run {
                 format!("http://{address}")
             }
         };
-        let permissions = match self.permit_net.is_empty() {
-            true => json!({}),
-            false => json!({"permissions": {"net": self.permit_net}}),
-        };
+        let known = MemorySecrets::default();
+        let mut names = Vec::new();
+        for (name, value) in secrets {
+            known.set("default", &name, value);
+            names.push(name);
+        }
+        let mut permissions = json!({"secrets": names});
+        if !self.permit_net.is_empty() {
+            permissions["net"] = json!(self.permit_net);
+        }
+        let permissions = json!({"permissions": permissions});
         let (modules, files) = sources.modules(|_| permissions.clone());
         let bundle = json!({
             "namespaces": [{"name": "default"}],
@@ -178,7 +196,7 @@ impl Run {
             "routes": [{"name": name, "paths": [self.path], "service": "upstream", "modules": [name]}],
         });
         let gateway = DGate::builder()
-            .engine(Engine::within(listener, None, None))
+            .engine(Engine::within(listener, None, Some(Arc::new(known))))
             .build_now()?;
         let declared = Declared {
             bundle: &Node::from_json(&bundle),
@@ -215,7 +233,7 @@ fn failed(what: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Prints a response as it comes; gives what its body broke off with.
+/// Prints a response while it arrives. Returns the error if its body is incomplete.
 async fn print(response: Response) -> std::io::Result<Option<String>> {
     let (head, mut body) = response.into_parts();
     let mut out = std::io::stdout().lock();
@@ -228,16 +246,22 @@ async fn print(response: Response) -> std::io::Result<Option<String>> {
         writeln!(out)?;
     }
     writeln!(out)?;
+    let mut last = None;
     while let Some(frame) = body.frame().await {
         match frame {
             Ok(frame) => {
                 if let Ok(data) = frame.into_data() {
                     out.write_all(&data)?;
                     out.flush()?;
+                    last = data.last().copied().or(last);
                 }
             }
-            Err(error) => return Ok(Some(format!("the body broke off: {error}"))),
+            Err(error) => return Ok(Some(format!("the response body is incomplete: {error}"))),
         }
+    }
+    if out.is_terminal() && last.is_some_and(|last| last != b'\n') {
+        // The following output starts on a new line.
+        writeln!(out)?;
     }
     out.flush()?;
     Ok(None)

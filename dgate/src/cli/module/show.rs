@@ -1,4 +1,4 @@
-//! Errors of modules as people read them: the place in the file, the lines there, a caret.
+//! Shows errors of modules with the position, the source lines and a caret.
 
 use crate::config::ConfigError;
 use crate::gateway::StartError;
@@ -9,12 +9,12 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// A place in a stack trace: `at run (orders.ts:7:25)`, or at the end of a line.
+/// A position in a stack trace: `at run (orders.ts:7:25)`, or at the end of a line.
 static PLACE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)([^\s()/]+\.(?:ts|js|mts|mjs)):(\d+):(\d+)\)?$").expect("the regex is valid")
 });
 
-/// Files by the name that stack traces have for them.
+/// Source files by their name in stack traces.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct Texts(HashMap<String, PathBuf>);
 
@@ -24,7 +24,7 @@ impl Texts {
         Self(files.into_iter().filter_map(name).collect())
     }
 
-    /// The first place of a stack trace that is in one of the files: its path and place, and the lines there.
+    /// The first position of a stack trace in one of the files: path and position, and the source lines.
     pub(in crate::cli) fn place(&self, trace: &str) -> Option<(String, String)> {
         PLACE.captures_iter(trace).find_map(|found| {
             let path = self.0.get(&found[1])?;
@@ -37,11 +37,11 @@ impl Texts {
 
 fn lines(path: &Path, line: u32, column: u32) -> Option<String> {
     let text = std::fs::read_to_string(path).ok()?;
-    // What was saved since then may be shorter.
+    // The file may have become shorter in the meantime.
     ((line as usize) <= text.split('\n').count()).then(|| frame(&text, line, column))
 }
 
-/// What is wrong with a module, with the lines it is about.
+/// Formats an error of a module with its source lines.
 pub(in crate::cli) fn fault(file: &Path, fault: &Fault) -> String {
     let Some((line, column)) = fault.position else {
         return format!("{}: {}", file.display(), fault.detail);
@@ -53,7 +53,7 @@ pub(in crate::cli) fn fault(file: &Path, fault: &Fault) -> String {
     }
 }
 
-/// An error of configuration or modules, each with the lines it is about.
+/// Formats the errors of a configuration or of modules with their source lines.
 pub(in crate::cli) fn report(error: &StartError) -> String {
     let StartError::Config(ConfigError::Invalid { file, problems }) = error else {
         return error.to_string();

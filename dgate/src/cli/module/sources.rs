@@ -1,4 +1,4 @@
-//! A module with the files beside it that it imports, as resources of a bundle.
+//! A module and the files beside it that it imports, as resources of a bundle.
 
 use super::show::Texts;
 use crate::config::Files;
@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Modules by name, each with its file; one whose source was given has none.
+/// Modules by name with their files. A module whose source was passed directly has no file.
 #[derive(Default)]
 pub(super) struct Sources(BTreeMap<String, (Option<PathBuf>, Module)>);
 
 impl Sources {
-    /// Adds a file and what it imports; gives its name, which is the file's if none is given.
+    /// Adds a file and its imports. Returns the name of the module, which defaults to the name of the file.
     pub(super) fn add(&mut self, file: &Path, name: Option<String>) -> Result<String, LoadError> {
         let mut first = None;
         for InFile { path, mut module } in family(file)? {
@@ -29,7 +29,7 @@ impl Sources {
         Ok(first.unwrap_or_default())
     }
 
-    /// Adds a source that is in no file; what it imports is looked for in `folder`.
+    /// Adds a source without a file. Its imports refer to files in `folder`.
     pub(super) fn add_text(
         &mut self,
         folder: &Path,
@@ -48,13 +48,13 @@ impl Sources {
         Ok(())
     }
 
-    /// The files by the name that stack traces have for them.
+    /// The files by their names in stack traces.
     pub(super) fn texts(&self) -> Texts {
         let each = self.0.values().filter_map(|(path, _)| path.clone());
         Texts::new(each)
     }
 
-    /// The list `modules` of a bundle, where each has these fields too, and the files of its texts.
+    /// The `modules` list for a bundle, with additional fields for each module, and the files of the sources.
     pub(super) fn modules(&self, more: impl Fn(&str) -> Value) -> (Vec<Value>, Files) {
         let mut files = Files::new();
         let mut list = Vec::with_capacity(self.0.len());

@@ -1,4 +1,4 @@
-//! `dgate module types`: `dgate.d.ts`, and the settings that tell an editor what to do with it.
+//! `dgate module types`: writes `dgate.d.ts` and the matching settings for editors.
 
 use crate::cli::complain;
 use crate::js::TYPES;
@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// A world without DOM and Node.
+/// Settings that match the gateway: no DOM and Node types, legacy decorators, and each file compiled on its own.
 const TSCONFIG: &str = r#"{
   "compilerOptions": {
     "strict": true,
@@ -15,7 +15,13 @@ const TSCONFIG: &str = r#"{
     "lib": ["ES2023"],
     "types": [],
     "module": "esnext",
-    "moduleResolution": "bundler"
+    "moduleResolution": "bundler",
+    "moduleDetection": "force",
+    "allowImportingTsExtensions": true,
+    "allowJs": true,
+    "resolveJsonModule": false,
+    "isolatedModules": true,
+    "experimentalDecorators": true
   }
 }
 "#;
@@ -23,7 +29,7 @@ const TSCONFIG: &str = r#"{
 /// Arguments of `dgate module types`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Types {
-    /// The folder to write dgate.d.ts into; made if need be
+    /// Folder for dgate.d.ts; created if necessary
     #[arg(short, long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     out: Option<PathBuf>,
 }
@@ -55,7 +61,7 @@ fn write(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
     std::fs::write(&types, TYPES).map_err(|e| (types.clone(), e))?;
     eprintln!("wrote {}", types.display());
     let settings = folder.join("tsconfig.json");
-    // Never over one that is there: it is the user's.
+    // Never overwrites an existing file.
     let made = std::fs::OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -67,7 +73,8 @@ fn write(folder: &Path) -> Result<(), (PathBuf, std::io::Error)> {
             if std::fs::read_to_string(&settings).is_ok_and(|text| text != TSCONFIG) {
                 let kept = settings.display();
                 eprintln!(
-                    "kept {kept}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it"
+                    "kept {kept}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \
+                     with `isolatedModules` and `experimentalDecorators` turned on"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! Files and environments, and what must come of them.
+//! Tests with files and environments.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +8,7 @@ use serde_json::json;
 use super::*;
 use crate::config::LogFormat;
 
-/// A directory that is gone after the test.
+/// A directory that is deleted after the test.
 struct Dir(PathBuf);
 
 impl Dir {
@@ -31,7 +31,7 @@ impl Dir {
         )
     }
 
-    /// The error's lines, with the directory taken off.
+    /// The lines of the error, without the path of the directory.
     fn errors(&self, explicit: Option<&str>, env: &[(&str, &str)]) -> Vec<String> {
         let error = self
             .load(explicit, env)
@@ -93,7 +93,7 @@ fn finds_the_file_in_order() {
 }
 
 #[test]
-fn without_a_file_the_defaults_hold() {
+fn uses_defaults_without_a_file() {
     let dir = Dir::new(&[]);
     let loaded = dir.load(None, &[]).unwrap();
     assert_eq!(loaded.config, Config::default_for_no_file());
@@ -115,7 +115,7 @@ fn without_a_file_the_defaults_hold() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn reports_missing_files() {
     let dir = Dir::new(&[]);
     for (explicit, env) in [
         (Some("missing.yaml"), None),
@@ -215,12 +215,12 @@ fn errors_have_file_line_and_column() {
         (
             "version: 1\nproxy:\n  limits:\n    header_timeout: 5 parsecs\n",
             "bad.yaml:4:21: ",
-            "`5 parsecs` is no duration",
+            "invalid duration `5 parsecs`",
         ),
         (
             "version: 1\nproxy:\n  limits:\n    max_body: 10 lightyears\n",
             "bad.yaml:4:15: ",
-            "`10 lightyears` is no size",
+            "invalid size `10 lightyears`",
         ),
         (
             "version: 1\nproxy:\n  listen: [1, 2\nadmin: {}\n",
@@ -230,12 +230,12 @@ fn errors_have_file_line_and_column() {
         (
             "version: 1\nproxy: { listen: nowhere }\n",
             "bad.yaml:2:18: ",
-            "no address to listen on",
+            "invalid listen address `nowhere`",
         ),
         (
             "version: 1\nproxy: { trusted_proxies: ['10.0.0.0/99'] }\n",
             "bad.yaml:2:28: ",
-            "no network",
+            "invalid network `10.0.0.0/99`",
         ),
         (
             "version: 1\nproxy: { self_signed: true }\n",
@@ -258,7 +258,7 @@ fn errors_have_file_line_and_column() {
 }
 
 #[test]
-fn variables_override_keys_of_the_file() {
+fn variables_override_fields_of_the_file() {
     let dir = Dir::new(&[(
         "dgate.yaml",
         "version: 1\nproxy: { listen: '127.0.0.1:1', limits: { max_uri: 8KiB } }\nlog: { level: '${UNSET}' }\n",
@@ -312,7 +312,7 @@ fn errors_of_overrides_name_the_variable() {
             ("DGATE_PROXY__LISTNE", "[]"),
             ("DGATE_PROXY__TLS__CERT_FILE", "x.pem"),
             ("DGATE_LOG__LEVEL__X", "1"),
-            ("DGATE_CLUSTER__LISTEN", "x"),
+            ("DGATE_CLUSTER__LISTNE", "x"),
         ],
     );
     assert_eq!(errors.len(), 5, "{errors:?}");
@@ -321,14 +321,14 @@ fn errors_of_overrides_name_the_variable() {
         "environment DGATE_PROXY__LISTNE: unknown field `listne`, did you mean `listen`?",
         "environment DGATE_PROXY__TLS__CERT_FILE: missing field `listen`",
         "environment DGATE_LOG__LEVEL__X: expected ",
-        "environment DGATE_CLUSTER__LISTEN: unknown field `cluster`",
+        "environment DGATE_CLUSTER__LISTNE: unknown field `listne`, did you mean `listen`?",
     ] {
         assert!(
             errors.iter().any(|error| error.starts_with(line)),
             "{line} in {errors:#?}"
         );
     }
-    // `dgate check` looks at the file alone.
+    // `dgate check` ignores the environment.
     let path = dir.0.join("dgate.yaml");
     let env = [("DGATE_LOG__LEVEL", "x")].into_iter().collect();
     let error = check(&path, read(&path).unwrap(), &env)
@@ -338,7 +338,7 @@ fn errors_of_overrides_name_the_variable() {
 }
 
 #[test]
-fn resources_keep_their_places() {
+fn resources_keep_their_positions() {
     let dir = Dir::new(&[(
         "dgate.yaml",
         "version: 1\nproxy:\n  # nothing yet\nresources:\n  namespaces:\n    - name: ${NS:-default}\n",
@@ -361,7 +361,7 @@ fn resources_keep_their_places() {
 }
 
 #[test]
-fn bundles_are_told_from_configuration() {
+fn distinguishes_bundles_from_configurations() {
     for (tree, bundle) in [
         (json!({ "namespaces": [] }), true),
         (json!({ "routes": [], "namspaces": [] }), true),

@@ -1,5 +1,5 @@
-//! `anyOf` and `oneOf`: which branch was meant, so that its errors can be told instead of "matches
-//! none of them".
+//! `anyOf` and `oneOf`: finds the branch that was probably meant and reports its errors, instead of "matches none of
+//! them".
 
 use serde_json::{Map, Value as Json};
 
@@ -9,9 +9,9 @@ use super::keywords::{equals, has_type};
 use super::words::{literals, mismatch, nearest, unknown_value};
 use super::{At, Check, MAX_REFS, unknown_field};
 
-/// A branch and what is wrong with the value by it.
+/// A branch and the errors of the value in it.
 struct Branch<'s> {
-    /// The branch, where it leads if it is a mere reference.
+    /// The branch, after following a `$ref`.
     schema: &'s Json,
     errors: Vec<Diagnostic>,
 }
@@ -21,25 +21,42 @@ impl<'s> Branch<'s> {
         self.schema.get(keyword)?.as_object()
     }
 
-    /// The values that the field `name` may have, if they are fixed: then it is a tag.
+    /// The possible values of the field `name`, if they are fixed. The field is then a tag.
     fn tag(&self, name: &str) -> Option<Vec<&'s Json>> {
         literals(self.object("properties")?.get(name)?.as_object()?)
     }
 
-    /// The one field, if this branch is `{ field: … }` and nothing else.
-    fn sole_field(&self) -> Option<&'s str> {
-        let properties = self
-            .object("properties")
-            .filter(|properties| properties.len() == 1)?;
-        let required = self.schema.get("required")?.as_array()?;
-        let name = properties.keys().next()?;
-        (required.len() == 1 && required[0] == name.as_str()).then_some(name.as_str())
+    /// The names of the required fields.
+    fn required(&self) -> &'s [Json] {
+        let required = self.schema.get("required").and_then(Json::as_array);
+        required.map_or(&[], Vec::as_slice)
+    }
+
+    /// The only field, if the branch has the form `{ field: … }`, apart from `shared` fields.
+    fn sole_field(&self, shared: &[&str]) -> Option<&'s str> {
+        let names = self.object("properties")?.keys().map(String::as_str);
+        let mut own = names.filter(|name| !shared.contains(name));
+        let name = own.next().filter(|_| own.next().is_none())?;
+        (self.required().len() == 1 && self.required()[0] == name).then_some(name)
     }
 }
 
+/// The optional fields that all branches have.
+fn shared<'s>(branches: &[Branch<'s>]) -> Vec<&'s str> {
+    let first = branches.first().and_then(|b| b.object("properties"));
+    let names = first.into_iter().flat_map(Map::keys).map(String::as_str);
+    let optional = |branch: &Branch<'_>, name: &str| {
+        let known = branch.object("properties");
+        known.is_some_and(|known| known.contains_key(name))
+            && !branch.required().contains(&name.into())
+    };
+    names
+        .filter(|name| branches.iter().all(|branch| optional(branch, name)))
+        .collect()
+}
+
 impl<'s> Check<'s> {
-    /// Checks a value that must fit one of `branches`, and adds the errors of the one that was
-    /// most likely meant.
+    /// Validates a value that must match one of `branches`, and adds the errors of the branch that was probably meant.
     pub(super) fn choice(
         &self,
         node: &Node,
@@ -87,7 +104,7 @@ impl<'s> Check<'s> {
         at: At<'_>,
         errors: &mut Vec<Diagnostic>,
     ) {
-        // `{ type: basic, … }`: a field that every branch fixes.
+        // `{ type: basic, … }`: a field with a fixed value in every branch.
         let names = fitting[0]
             .object("properties")
             .into_iter()
@@ -119,24 +136,27 @@ impl<'s> Check<'s> {
             errors.extend(fewest_errors(fitting));
             return;
         }
-        // `{ basic: … }`: the field says which.
-        let fields: Option<Vec<&str>> = fitting.iter().map(Branch::sole_field).collect();
+        // `{ basic: … }`: the name of the field selects the branch. Shared fields do not matter.
+        let shared = shared(&fitting);
+        let fields = fitting.iter().map(|branch| branch.sole_field(&shared));
+        let fields: Option<Vec<&str>> = fields.collect();
         if let Some(fields) = fields {
             let listed = fields
                 .iter()
                 .map(|f| format!("`{f}`"))
                 .collect::<Vec<_>>()
                 .join(", ");
+            let known = [&fields[..], &shared[..]].concat();
             let unknown = entries
                 .iter()
-                .filter(|(key, _)| !fields.contains(&key.text.as_str()));
+                .filter(|(key, _)| !known.contains(&key.text.as_str()));
             let before = errors.len();
-            errors.extend(unknown.map(|(key, _)| unknown_field(key, fields.clone(), at.pointer)));
+            errors.extend(unknown.map(|(key, _)| unknown_field(key, known.clone(), at.pointer)));
             let given: Vec<_> = entries
                 .iter()
                 .filter(|(key, _)| fields.contains(&key.text.as_str()))
                 .collect();
-            if entries.is_empty() {
+            if given.is_empty() && errors.len() == before {
                 let detail = format!("needs one of the fields {listed}");
                 errors.push(at.error(node.span, detail));
             }
@@ -152,13 +172,13 @@ impl<'s> Check<'s> {
                 fitting.retain(|b| {
                     given
                         .iter()
-                        .any(|(key, _)| b.sole_field() == Some(&key.text))
+                        .any(|(key, _)| b.sole_field(&shared) == Some(&key.text))
                 });
                 errors.extend(fewest_errors(fitting));
             }
             return;
         }
-        // Otherwise the branch most of whose fields are there.
+        // Otherwise, the branch with the most existing fields.
         let present = |branch: &Branch<'s>| {
             let known = branch.object("properties");
             entries
@@ -213,7 +233,7 @@ impl<'s> Check<'s> {
         }));
     }
 
-    /// Whether a branch takes values of the node's type at all.
+    /// Whether a branch accepts the type of the node.
     fn fits_type(&self, node: &Node, schema: &'s Json, depth: usize) -> bool {
         let rules = match schema {
             Json::Object(rules) if depth < MAX_REFS => rules,
@@ -242,7 +262,7 @@ impl<'s> Check<'s> {
         })
     }
 
-    /// Adds the words that a branch consists of. False if it takes other texts too.
+    /// Adds the words that a branch accepts. Returns false if it also accepts other texts.
     fn words(&self, schema: &'s Json, depth: usize, words: &mut Vec<&'s Json>) -> bool {
         let Some(rules) = schema.as_object().filter(|_| depth < MAX_REFS) else {
             return false;

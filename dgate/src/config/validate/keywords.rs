@@ -1,4 +1,4 @@
-//! The keywords that look at one value alone: its type, number, text and how many it holds.
+//! Keywords for a single value: type, number, text and length.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 use super::super::diagnostic::Diagnostic;
 use super::super::tree::{Node, Value};
 use super::At;
-use super::words::{describe, format_error};
+use super::words::{TIME_FORMAT, describe, format_error};
 
 pub(super) fn has_type(node: &Node, types: &Json) -> bool {
     let is = |name: &Json| {
@@ -30,7 +30,7 @@ pub(super) fn has_type(node: &Node, types: &Json) -> bool {
     }
 }
 
-/// Whether a node is this literal, where 1 and 1.0 are one.
+/// Whether a node equals a literal. 1 and 1.0 are equal.
 pub(super) fn equals(node: &Node, literal: &Json) -> bool {
     match (as_f64(node), literal.as_f64()) {
         (Some(a), Some(b)) => a == b,
@@ -47,8 +47,8 @@ fn as_f64(node: &Node) -> Option<f64> {
     }
 }
 
-/// What integer formats of schemars hold; those of 64 bits and more need only a lower bound, which
-/// the type of [`Value`] or `minimum` is.
+/// The range of the integer formats of schemars. Formats with 64 bits or more only need a lower bound, which [`Value`]
+/// or `minimum` provides.
 fn width(format: &str) -> Option<(f64, f64)> {
     Some(match format {
         "int8" => (i8::MIN.into(), i8::MAX.into()),
@@ -103,13 +103,11 @@ pub(super) fn string(
     let mut wrong = |detail: String| errors.push(at.error(node.span, detail));
     let expected = rules.get("x-expect").and_then(Json::as_str);
     let found = || describe(node, at.secret);
-    if let Some(error) = rules
-        .get("format")
-        .and_then(Json::as_str)
-        .and_then(|format| format_error(format, text))
-    {
-        wrong(if at.secret {
-            "the value has not the right form".into()
+    let format = rules.get("format").and_then(Json::as_str);
+    if let Some(error) = format.and_then(|format| format_error(format, text)) {
+        // The error of a time never contains the value.
+        wrong(if at.secret && format != Some(TIME_FORMAT) {
+            "the value has an invalid format".into()
         } else {
             error
         });
@@ -137,12 +135,16 @@ pub(super) fn string(
     {
         wrong(match expected {
             Some(expected) => format!("expected {expected}, found {}", found()),
+            None if pattern == NAME => format!(
+                "expected a name of at most 64 lower-case letters, digits, `.`, `_` and `-`, found {}",
+                found()
+            ),
             None => format!("{} does not match `{pattern}`", found()),
         });
     }
 }
 
-/// Checks `minItems` and `maxItems`, or those of `Properties`.
+/// Checks `minItems` and `maxItems`, or `minProperties` and `maxProperties`.
 pub(super) fn count(
     node: &Node,
     has: usize,
@@ -171,11 +173,11 @@ pub(super) fn count(
     errors.push(at.error(node.span, detail));
 }
 
-/// The pattern of names of resources.
+/// The pattern for names of resources.
 pub(crate) const NAME: &str = "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$";
 
-/// What [`NAME`] says, without a regular expression: it is asked for every name of every configuration, and of most
-/// it is the only pattern.
+/// Implements [`NAME`] without a regular expression. Every name in a configuration is checked, and most configurations
+/// need no other pattern.
 pub(crate) fn is_name(text: &str) -> bool {
     let end = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let inside = |b: &u8| end(b) || b"._-".contains(b);
@@ -186,10 +188,9 @@ pub(crate) fn is_name(text: &str) -> bool {
         && bytes.iter().all(inside)
 }
 
-/// Whether `text` matches a `pattern` keyword. A pattern that this regex engine does not take says
-/// nothing.
+/// Whether `text` matches a `pattern` keyword. Patterns that this regex engine does not support are ignored.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
-    /// Schemas are few, unless someone sends them: bounded then, by starting over.
+    /// There are usually few schemas. If clients send many, the cache is cleared at this size.
     const MAX_PATTERNS: usize = 512;
     static PATTERNS: OnceLock<Mutex<HashMap<String, Option<Regex>>>> = OnceLock::new();
     if pattern == NAME {
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_what_their_pattern_says() {
+    fn name_check_equals_the_pattern() {
         let pattern = Regex::new(NAME).expect("it is one");
         let long = "a".repeat(63);
         let around = [

@@ -1,4 +1,4 @@
-//! Tables of values, schemas and the errors that must come.
+//! Tables of values, schemas and the expected errors.
 
 use dgate_core::units::{Duration, Limit, Size};
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use serde_json::json;
 use super::*;
 use crate::config::{Format, parse};
 
-/// Every error as `pointer line:col detail`.
+/// Returns each error as `pointer line:col detail`.
 fn check(text: &str, schema: &Json) -> Vec<String> {
     let tree = parse(text, Format::Yaml).expect("valid YAML");
     let line = |e: Diagnostic| {
@@ -37,7 +37,7 @@ fn keywords() {
     let cases: &[(&str, Json, &[&str])] = &[
         ("1", json!(true), &[]),
         ("1", json!({}), &[]),
-        ("1", json!(false), &[" 1:1 nothing may be given here"]),
+        ("1", json!(false), &[" 1:1 no value is allowed here"]),
         (
             "x",
             json!({"type": "integer"}),
@@ -76,7 +76,7 @@ fn keywords() {
         (
             "{listen: a, zzz: 1}",
             object.clone(),
-            &["/zzz 1:13 unknown field `zzz`, known are `listen`, `max`"],
+            &["/zzz 1:13 unknown field `zzz`, expected one of `listen`, `max`"],
         ),
         (
             "{listen: 1, max: b}",
@@ -90,7 +90,7 @@ fn keywords() {
             "{zz: 1}",
             wide,
             &[
-                "/zz 1:2 unknown field `zz`, known are `f00`, `f01`, `f02`, `f03`, `f04`, `f05`, `f06`, `f07`, `f08`, `f09`, `f10`, `f11` and 3 more",
+                "/zz 1:2 unknown field `zz`, expected one of `f00`, `f01`, `f02`, `f03`, `f04`, `f05`, `f06`, `f07`, `f08`, `f09`, `f10`, `f11` and 3 more",
             ],
         ),
         (
@@ -193,7 +193,7 @@ fn keywords() {
         (
             "[a, b, a]",
             json!({"uniqueItems": true}),
-            &["/2 1:8 the string `a` is given twice"],
+            &["/2 1:8 the string `a` occurs twice"],
         ),
         (
             "{}",
@@ -210,14 +210,14 @@ fn keywords() {
             json!({"patternProperties": {"^x-": {"type": "string"}}, "additionalProperties": false}),
             &[
                 "/x-a 1:7 expected a string, found `1`",
-                "/b 1:10 unknown field `b`, no field is known here",
+                "/b 1:10 unknown field `b`, no fields are allowed here",
             ],
         ),
         (
             "{a: 1, b: 2, c: 3}",
             json!({"properties": {"a": {}}, "allOf": [{"$ref": "#/$defs/B"}], "unevaluatedProperties": false, "$defs": {"B": {"properties": {"b": {"type": "string"}}}}}),
             &[
-                "/c 1:14 unknown field `c`, known are `a`, `b`",
+                "/c 1:14 unknown field `c`, expected one of `a`, `b`",
                 "/b 1:11 expected a string, found `2`",
             ],
         ),
@@ -234,12 +234,12 @@ fn keywords() {
         (
             "x",
             json!({"$ref": "#/$defs/nope"}),
-            &[" 1:1 the schema's reference `#/$defs/nope` leads nowhere"],
+            &[" 1:1 the schema's reference `#/$defs/nope` cannot be resolved"],
         ),
         (
             "x",
             json!({"$ref": "#"}),
-            &[" 1:1 the schema's reference `#` leads nowhere"],
+            &[" 1:1 the schema's reference `#` cannot be resolved"],
         ),
         (
             "x",
@@ -268,7 +268,7 @@ fn keywords() {
 }
 
 #[test]
-fn what_is_hidden_is_in_no_error() {
+fn errors_do_not_contain_hidden_values() {
     let tagged = |tag: &str| json!({"type": "object", "properties": {"t": {"const": tag}}});
     for (value, schema) in [
         (
@@ -297,7 +297,7 @@ fn what_is_hidden_is_in_no_error() {
         ),
     ] {
         let hidden = ["/p/a", "/p/a/0", "/p/a/1", "/p/a/t"].map(str::to_owned);
-        // The map around a tag holds nothing confidential itself.
+        // The map around a tag contains no secrets itself.
         let hidden = hidden
             .into_iter()
             .filter(|at| at != "/p/a" || value["a"].is_string());
@@ -327,6 +327,8 @@ struct Shape {
     level: Option<Level>,
     #[serde(default)]
     urls: Vec<Url>,
+    #[serde(default)]
+    steps: Vec<Step>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -343,6 +345,15 @@ enum Auth {
 enum Credential {
     Key(String),
     Basic { username: String },
+}
+
+/// A choice with a field that stands beside each of its branches.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+#[expect(dead_code, reason = "only the shape matters")]
+enum Step {
+    Wait { wait: u32, until: Option<u32> },
+    Call { call: String, until: Option<u32> },
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -362,7 +373,7 @@ enum Url {
 }
 
 #[test]
-fn the_branch_that_was_meant_tells_its_errors() {
+fn reports_errors_of_the_intended_branch() {
     let schema = schema_of::<Shape>();
     let bare = "a duration needs a unit, for example `5s`";
     let cases: &[(&str, &[&str])] = &[
@@ -429,7 +440,7 @@ fn the_branch_that_was_meant_tells_its_errors() {
         ),
         (
             "{auth: {type: none, users: []}}",
-            &["/auth/users 1:21 unknown field `users`, known are `type`"],
+            &["/auth/users 1:21 unknown field `users`, expected one of `type`"],
         ),
         (
             "{auth: {type: basic, user: []}}",
@@ -465,6 +476,19 @@ fn the_branch_that_was_meant_tells_its_errors() {
             "{credentials: [k]}",
             &["/credentials/0 1:16 expected a map, found the string `k`"],
         ),
+        ("{steps: [{wait: 1, until: 2}, {call: x}]}", &[]),
+        (
+            "{steps: [{wiat: 1, until: 2}]}",
+            &["/steps/0/wiat 1:11 unknown field `wiat`, did you mean `wait`?"],
+        ),
+        (
+            "{steps: [{call: x, until: y}]}",
+            &["/steps/0/until 1:27 expected an integer, found the string `y`"],
+        ),
+        (
+            "{steps: [{until: 2}]}",
+            &["/steps/0 1:10 needs one of the fields `wait`, `call`"],
+        ),
         (
             "{urls: [1]}",
             &["/urls/0 1:9 expected a string or a map, found `1`"],
@@ -487,27 +511,27 @@ fn the_branch_that_was_meant_tells_its_errors() {
     for text in ["timeout: 5 parsecs", "body: 10 lightyears"] {
         let errors = check(text, &schema);
         assert!(
-            errors[0].contains("is no ") && errors[0].ends_with("`, or `none`"),
+            errors[0].contains(" invalid ") && errors[0].ends_with("`, or `none`"),
             "{errors:?}"
         );
     }
 }
 
 #[test]
-fn typed_gives_the_value_or_every_error() {
+fn typed_returns_the_value_or_all_errors() {
     let tree = |text| parse(text, Format::Yaml).expect("valid YAML");
     let shape: Shape = typed(&tree("{idle: 5s, max: none}")).expect("valid");
     assert_eq!(shape.idle, Some(Duration::from_secs(5)));
     let errors = typed_at::<Shape>(&tree("{idel: 5s, max: many}"), "/config").unwrap_err();
     let pointers: Vec<_> = errors.iter().map(|e| e.pointer.as_str()).collect();
     assert_eq!(pointers, ["/config/idel", "/config/max"]);
-    // What only serde knows.
+    // Errors that only serde detects.
     let errors = typed::<std::net::IpAddr>(&tree("nowhere")).unwrap_err();
     assert_eq!(errors.len(), 1);
 }
 
 #[test]
-fn values_without_a_text_have_pointers_only() {
+fn errors_in_values_without_text_have_only_pointers() {
     let node = Node::from_json(&json!({"max": "many"}));
     let errors = validate_at(&node, &schema_of::<Shape>(), "/plugins/0/config");
     assert_eq!(errors[0].pointer, "/plugins/0/config/max");
@@ -515,7 +539,7 @@ fn values_without_a_text_have_pointers_only() {
 }
 
 #[test]
-fn schemas_are_found_below() {
+fn finds_nested_schemas() {
     let schema = schema_of::<Shape>();
     assert!(below(&schema, &["auth", "users"]).is_some());
     assert!(below(&schema, &["nope"]).is_none());

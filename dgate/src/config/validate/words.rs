@@ -1,5 +1,6 @@
-//! What the validator's messages are made of: values, types and near misses in words.
+//! The texts in the validator's messages: values, types and suggestions.
 
+use std::collections::HashSet;
 use std::str::FromStr;
 
 use dgate_core::units::{
@@ -13,13 +14,13 @@ use super::super::address::{LISTEN_FORMAT, ListenAddr, NETWORK_FORMAT, parse_net
 use super::super::tree::{Node, Value};
 use super::Check;
 
-/// How many names a message lists.
+/// Maximum number of names in a message.
 const MAX_NAMES: usize = 12;
 
-/// How many characters of a value a message shows.
+/// Maximum number of characters shown of a value.
 const MAX_SHOWN: usize = 60;
 
-/// What is wrong with a text by a `format` that is DGate's own; other formats say nothing.
+/// The error of a text for one of DGate's own `format`s. Other formats are ignored.
 pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
     match format {
         DURATION_FORMAT => Duration::from_str(text)
@@ -38,21 +39,21 @@ pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
     }
 }
 
-/// The format of times in schemas.
+/// The schema format of times.
 pub(crate) const TIME_FORMAT: &str = "date-time";
 
-/// Reads a time by RFC 3339, as UTC.
+/// Parses a time in the format of RFC 3339 and converts it to UTC.
 ///
 /// # Errors
-/// It is none, or its year has not four digits in UTC.
+/// The time is invalid, or its year in UTC does not have four digits.
 pub(crate) fn parse_time(text: &str) -> Result<OffsetDateTime, &'static str> {
     let time = OffsetDateTime::parse(text, &Rfc3339).ok();
     time.and_then(|time| time.checked_to_offset(UtcOffset::UTC))
         .filter(|time| (0..=9999).contains(&time.year()))
-        .ok_or("expected a time by RFC 3339, such as `2030-01-31T12:00:00Z`")
+        .ok_or("expected a time in RFC 3339 format, such as `2030-01-31T12:00:00Z`")
 }
 
-/// A value in words: what was found. Confidential ones are only named by their type.
+/// Describes a value. Secret values are only described by their type.
 pub(super) fn describe(node: &Node, secret: bool) -> String {
     let short = |text: &str| match text.char_indices().nth(MAX_SHOWN) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -72,14 +73,14 @@ pub(super) fn describe(node: &Node, secret: bool) -> String {
     }
 }
 
-/// The nearest of `names` to `name`, if any is near enough to be meant.
+/// The most similar name, if one is similar enough.
 pub(crate) fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let lower = name.to_lowercase();
     names
         .into_iter()
         .map(|known| (strsim::osa_distance(&lower, &known.to_lowercase()), known))
         .filter(|(distance, known)| {
-            // Two slips are many in a short name: it must look alike as well.
+            // Two errors are too many in a short name, so it must also have a similar shape.
             let length = known.chars().count();
             (*distance <= 1 && length > 2)
                 || (*distance <= (length / 3).max(2)
@@ -112,14 +113,14 @@ pub(super) fn literals(rules: &Map<String, Json>) -> Option<Vec<&Json>> {
     }
 }
 
-/// A literal as it is written, a text without quotes.
+/// A literal as written. Strings have no quotes.
 fn plain(literal: &Json) -> String {
     literal
         .as_str()
         .map_or_else(|| literal.to_string(), str::to_owned)
 }
 
-/// The error for a value that is none of `allowed`.
+/// The error for a value that is not in `allowed`.
 pub(super) fn unknown_value(node: &Node, allowed: &[&Json], secret: bool) -> String {
     let names: Vec<String> = allowed.iter().map(|literal| plain(literal)).collect();
     let expected = match names.as_slice() {
@@ -137,7 +138,7 @@ pub(super) fn unknown_value(node: &Node, allowed: &[&Json], secret: bool) -> Str
     }
 }
 
-/// The error for a value of another type than the schema's.
+/// The error for a value with a wrong type.
 pub(super) fn mismatch(check: &Check<'_>, node: &Node, schema: &Json, secret: bool) -> String {
     let mut expected = Vec::new();
     let mut duration = false;
@@ -145,15 +146,44 @@ pub(super) fn mismatch(check: &Check<'_>, node: &Node, schema: &Json, secret: bo
     if duration && matches!(node.value, Value::Int(_) | Value::UInt(_) | Value::Float(_)) {
         return UnitError::BARE_DURATION.into();
     }
-    // Null is a way to leave a thing out, not a thing to expect.
+    // Null means that a value is omitted, so it is not mentioned as expected.
     if expected.len() > 1 {
         expected.retain(|what| what != "null");
     }
-    format!(
-        "expected {}, found {}",
-        or(&expected),
-        describe(node, secret)
-    )
+    let secret = secret || holds_secrets(check, schema, &mut HashSet::new());
+    let mut found = describe(node, secret);
+    // Incomplete JSON, for example from a badly copied variable. The error is at its end.
+    if let Value::String(text) = &node.value
+        && text.trim_start().starts_with(['{', '['])
+        && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text)
+    {
+        found = format!("text that is not valid JSON: {error}");
+    }
+    format!("expected {}, found {found}", or(&expected))
+}
+
+/// Whether a value with this schema may contain secrets at any depth. A text in its place is probably the whole value
+/// in a wrong format. Free maps, such as plugin configurations, may contain secrets too.
+fn holds_secrets<'s>(check: &Check<'s>, schema: &'s Json, seen: &mut HashSet<*const Json>) -> bool {
+    let Some(rules) = schema.as_object().filter(|_| seen.insert(schema)) else {
+        return false;
+    };
+    if rules.get("writeOnly") == Some(&Json::Bool(true)) {
+        return true;
+    }
+    let object = |name| rules.get(name).and_then(Json::as_object);
+    let fields = object("properties").into_iter().flat_map(Map::values);
+    let rest = ["items", "additionalProperties"].map(|name| rules.get(name));
+    let anything = rules.get("type") == Some(&"object".into())
+        && object("properties").is_none()
+        && !rules
+            .get("additionalProperties")
+            .is_some_and(Json::is_object);
+    anything
+        || (fields
+            .chain(rest.into_iter().flatten())
+            .chain(check.parts(rules)))
+        .any(|part| holds_secrets(check, part, seen))
 }
 
 /// `a`, `a or b`, `a, b or c`.
@@ -165,7 +195,7 @@ pub(super) fn or(parts: &[String]) -> String {
     }
 }
 
-/// What a schema expects, in words; also whether a duration is among it.
+/// The expected values of a schema in words. Also returns whether one of them is a duration.
 fn expectations(
     check: &Check<'_>,
     schema: &Json,

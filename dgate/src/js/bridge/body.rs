@@ -1,19 +1,22 @@
 //! Bodies (WHATWG Fetch §2.2.4): bytes, a native stream that JavaScript has not touched, or a `ReadableStream`.
 //!
-//! A native body goes through a module without entering the engine, unless it is read. What was only read of
-//! the gateway's own request or response is kept and sent on, as in Envoy's Lua and OpenResty.
+//! A native body passes a module without entering the engine, unless the module reads it. If a hook only reads the body
+//! of the gateway's own request or response, the data is kept and sent on, as in Envoy's Lua filter and OpenResty.
 
+use super::budget::Budget;
 use super::channel::Channel;
+use super::coding::Coding;
 use super::streams::{self, Sink, StreamSource, reading};
+use super::tape::{Cursor, Origin, Side};
 use super::text::decoded;
+use super::whole::{How, collect, failed, outcome};
 use super::{headers::instance_of, text};
 use crate::js::operation::{Fail, Outcome};
-use crate::js::raw;
-use crate::js::vm::{Vm, vm};
-use bytes::{Bytes, BytesMut};
-use dgate_core::{Body, Error, ErrorKind};
+use crate::js::raw::{self, Charge};
+use crate::js::vm::{Glue, Vm, vm};
+use bytes::Bytes;
+use dgate_core::Body;
 use http::HeaderValue;
-use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use rquickjs::class::Trace;
 use rquickjs::function::Func;
@@ -25,31 +28,43 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
-/// A body that Rust streams; empty while an operation has it, and after it was read.
-pub(crate) type Shared = Arc<Mutex<Option<Body>>>;
+/// An unread native body, which a message shares with its stream. `None` after one of them has taken it.
+pub(super) type Shared = Arc<Mutex<Option<Cursor>>>;
 
-/// What was read of a body whole.
-type Kept = Arc<Mutex<Option<Bytes>>>;
+/// The message for a body that is no longer available.
+pub(super) const GONE: &str = "the body has been read or sent: call clone() before that, or make a new Request or Response with another body";
 
-/// A body of the gateway, from which it can be had back as long as nothing has been taken out of the middle.
+/// Smaller bodies are not counted, because the object around them needs as much memory.
+const COUNTED: usize = 1024;
+
+/// The bytes of a body. They count towards the memory limit while an object of the engine holds them.
 #[derive(Clone)]
-pub(crate) struct Spare(Option<(Shared, Kept)>);
+struct Held {
+    bytes: Bytes,
+    charge: Option<Arc<Charge>>,
+}
 
-impl Spare {
-    /// Two handles of one body: one for JavaScript, one to have it back by.
-    pub(crate) fn of(body: Body) -> (Self, Self) {
-        let ended = http_body::Body::is_end_stream(&body);
-        let shared = (!ended).then(|| (Arc::new(Mutex::new(Some(body))), Kept::default()));
-        (Self(shared.clone()), Self(shared))
+impl Held {
+    fn new(ctx: &Ctx<'_>, bytes: Bytes) -> Result<Self> {
+        let charge = match bytes.len() {
+            COUNTED.. => Some(Arc::new(vm(ctx)?.charge(ctx, bytes.len())?)),
+            _ => None,
+        };
+        Ok(Self { bytes, charge })
     }
 
-    /// The whole body, if it is still to be had.
-    pub(crate) fn take(self) -> Option<Body> {
-        let Some((body, kept)) = self.0 else {
-            return Some(Body::empty());
-        };
-        let kept = kept.lock().take();
-        kept.map(Body::from).or_else(|| body.lock().take())
+    /// Converts the bytes into a body that counts until it is read.
+    fn into_cursor(self) -> Cursor {
+        match self.charge {
+            Some(_) => Cursor::made(Bytes::from_owner(self)),
+            None => Cursor::made(self.bytes),
+        }
+    }
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
@@ -61,11 +76,14 @@ pub(crate) struct BodyCell<'js> {
     stream: Option<Object<'js>>,
     #[qjs(skip_trace)]
     used: bool,
-    /// Where what was read is kept, of a body that the gateway gave.
+    /// Whether `text()` or a similar method was called, even without a body.
     #[qjs(skip_trace)]
-    kept: Option<Kept>,
-    /// Of the `fetch` that brought it: it ends the reading, as Fetch has it. The body as a whole may leave the engine
-    /// without it.
+    asked: bool,
+    /// Provides a body of the gateway again after it was read.
+    #[qjs(skip_trace)]
+    origin: Origin,
+    /// The signal of the `fetch` that returned the body. An abort ends reading, as Fetch requires. It does not apply if
+    /// the body leaves the engine as a whole.
     signal: Option<Value<'js>>,
 }
 
@@ -73,77 +91,101 @@ pub(crate) struct BodyCell<'js> {
 enum Source {
     #[default]
     None,
-    Bytes(Bytes),
+    Bytes(Held),
     Native(Shared),
-    /// The cell's `stream`.
+    /// The body is in the `stream` of the cell.
     Stream,
 }
 
-/// What leaves the engine.
+/// A body that leaves the engine.
 pub(crate) enum OutBody<'js> {
     Empty,
     Bytes(Bytes),
-    Native(Body),
+    /// A native body as it arrived.
+    Native(Cursor),
+    /// A native body whose receiver does not get its coding.
+    Decoded(Cursor),
     Stream(Object<'js>),
 }
 
-/// What `text()` and its siblings give.
-#[derive(Clone, Copy)]
-pub(crate) enum How {
-    Text,
-    Json,
-    Buffer,
-    Bytes,
-}
-
-impl How {
-    fn word(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Json => "json",
-            Self::Buffer => "arrayBuffer",
-            Self::Bytes => "bytes",
-        }
-    }
-}
-
 impl<'js> BodyCell<'js> {
-    /// A body of the gateway, which may be had back: streamed, and kept when it is read.
-    pub(crate) fn spared(spare: Spare) -> Self {
-        let Some((body, kept)) = spare.0 else {
+    /// A body from the gateway or from `fetch`.
+    pub(super) fn arrived(cursor: Option<Cursor>, coding: Option<Coding>) -> Self {
+        let Some(cursor) = cursor else {
             return Self::default();
         };
+        if let Some(coding) = coding {
+            cursor.set_coding(coding);
+        }
+        Self::native(cursor, None)
+    }
+
+    fn native(cursor: Cursor, signal: Option<Value<'js>>) -> Self {
         Self {
-            source: Source::Native(body),
-            kept: Some(kept),
+            origin: cursor.origin(),
+            source: Source::Native(Arc::new(Mutex::new(Some(cursor)))),
+            signal,
             ..Self::default()
         }
     }
 
-    /// A body that `fetch` brought.
-    pub(crate) fn fetched(body: Body) -> Self {
-        if http_body::Body::is_end_stream(&body) {
-            return Self::default();
-        }
+    fn streamed(stream: Object<'js>) -> Self {
         Self {
-            source: Source::Native(Arc::new(Mutex::new(Some(body)))),
+            source: Source::Stream,
+            stream: Some(stream),
             ..Self::default()
         }
     }
 
-    /// Lets a signal end the reading of the body.
+    /// The body for a `ReadableStream`. The stream of a native body stands for that body, with its length and coding.
+    fn of_stream(ctx: &Ctx<'js>, glue: &Glue<'js>, stream: &Object<'js>) -> Result<Self> {
+        let taken = glue.disturbed.call::<_, bool>((stream.clone(),))?
+            || glue.locked.call::<_, bool>((stream.clone(),))?;
+        let source: Option<Class<StreamSource>> = glue.source.call((stream.clone(),))?;
+        let Some(source) = source else {
+            return match taken {
+                true => Err(Exception::throw_type(
+                    ctx,
+                    "the body is a stream that has been read or is locked",
+                )),
+                false => Ok(Self::streamed(stream.clone())),
+            };
+        };
+        let source = source.try_borrow()?;
+        if taken || source.whole.lock().is_none() {
+            let cursor = source
+                .origin
+                .rewind()
+                .ok_or_else(|| Exception::throw_type(ctx, GONE))?;
+            return Ok(Self::native(cursor, None));
+        }
+        Ok(Self {
+            source: Source::Native(source.whole.clone()),
+            origin: source.origin.clone(),
+            signal: source.signal.clone(),
+            ..Self::streamed(stream.clone())
+        })
+    }
+
+    /// Sets the signal that ends the reading of the body.
     pub(crate) fn heed(&mut self, signal: Value<'js>) {
         self.signal = Some(signal);
     }
 
-    pub(crate) fn bytes(bytes: Bytes) -> Self {
+    /// # Errors
+    /// The memory limit is exceeded.
+    pub(crate) fn bytes(ctx: &Ctx<'js>, bytes: Bytes) -> Result<Self> {
+        Held::new(ctx, bytes).map(Self::held)
+    }
+
+    fn held(held: Held) -> Self {
         Self {
-            source: Source::Bytes(bytes),
+            source: Source::Bytes(held),
             ..Self::default()
         }
     }
 
-    /// Reads a `BodyInit`; gives the content type that goes with it.
+    /// Converts a `BodyInit`, and returns the matching content type.
     pub(crate) fn init(ctx: &Ctx<'js>, init: &Value<'js>) -> Result<(Self, Option<HeaderValue>)> {
         const TEXT: HeaderValue = HeaderValue::from_static("text/plain;charset=UTF-8");
         const FORM: HeaderValue =
@@ -152,48 +194,44 @@ impl<'js> BodyCell<'js> {
             return Ok((Self::default(), None));
         }
         if let Some(string) = init.as_string() {
-            return Ok((Self::bytes(text(ctx, string)?.into()), Some(TEXT)));
+            return Ok((Self::bytes(ctx, text(ctx, string)?.into())?, Some(TEXT)));
         }
         if let Some(object) = init.as_object() {
             if let Some(bytes) = raw::copy_bytes(init) {
-                return Ok((Self::bytes(bytes.into()), None));
+                return Ok((Self::bytes(ctx, bytes.into())?, None));
             }
             let vm = vm(ctx)?;
             let glue = vm.glue.borrow();
             if let Some(glue) = &*glue {
                 if instance_of(object, &glue.readable) {
-                    let taken: bool = glue.disturbed.call::<_, bool>((object.clone(),))?
-                        || glue.locked.call::<_, bool>((object.clone(),))?;
-                    if taken {
-                        return Err(Exception::throw_type(
-                            ctx,
-                            "the body is a stream that has been read or is locked",
-                        ));
-                    }
-                    let cell = Self {
-                        source: Source::Stream,
-                        stream: Some(object.clone()),
-                        ..Self::default()
-                    };
-                    return Ok((cell, None));
+                    return Ok((Self::of_stream(ctx, glue, object)?, None));
                 }
                 if instance_of(object, &glue.search_params) {
                     let string = Coerced::<JsString>::from_js(ctx, init.clone())?.0;
-                    return Ok((Self::bytes(text(ctx, &string)?.into()), Some(FORM)));
+                    return Ok((Self::bytes(ctx, text(ctx, &string)?.into())?, Some(FORM)));
                 }
             }
         }
         let string = Coerced::<JsString>::from_js(ctx, init.clone())?.0;
-        Ok((Self::bytes(text(ctx, &string)?.into()), Some(TEXT)))
+        Ok((Self::bytes(ctx, text(ctx, &string)?.into())?, Some(TEXT)))
     }
 
-    /// JavaScript makes it while it is sent, and may look at the message that it belongs to.
+    /// Whether JavaScript produces the body while it is sent. It may then still access the message.
     pub(crate) fn is_made_later(&self) -> bool {
         matches!(self.source, Source::Stream)
     }
 
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.source, Source::None)
+    }
+
+    /// Whether the module has read a body that is not there, such as that of a response to HEAD.
+    pub(super) fn was_missed(&self) -> bool {
+        self.asked && self.is_null()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(&self.source, Source::Bytes(held) if held.bytes.is_empty())
     }
 
     /// `bodyUsed`
@@ -228,22 +266,24 @@ impl<'js> BodyCell<'js> {
 
     /// `body`: null, or always the same stream.
     pub(crate) fn stream(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        if let (true, Source::Native(shared)) = (self.used, &self.source) {
+            // The stream may be read after the hook, when the gateway no longer keeps the body.
+            *shared.lock() = self.origin.rewind();
+        }
         if let Some(stream) = &self.stream {
             return Ok(stream.clone().into_value());
         }
         let shared: Shared = match &mut self.source {
             Source::None | Source::Stream => return Ok(Value::new_null(ctx.clone())),
             Source::Native(shared) => shared.clone(),
-            Source::Bytes(bytes) => Arc::new(Mutex::new(Some(Body::from(std::mem::take(bytes))))),
+            Source::Bytes(held) => Arc::new(Mutex::new(Some(held.clone().into_cursor()))),
         };
-        if self.used {
-            shared.lock().take();
-        }
         let source = Class::instance(
             ctx.clone(),
             StreamSource {
                 whole: shared.clone(),
-                rest: Shared::default(),
+                rest: Arc::default(),
+                origin: self.origin.clone(),
                 signal: self.signal.clone(),
             },
         )?;
@@ -258,31 +298,33 @@ impl<'js> BodyCell<'js> {
 
     /// `text()`, `json()`, `arrayBuffer()` and `bytes()`: a promise.
     pub(crate) fn read(&mut self, ctx: &Ctx<'js>, how: How) -> Result<Promise<'js>> {
+        self.asked = true;
         if !self.is_null() && (self.used(ctx)? || self.locked(ctx)?) {
             let fail = Fail::type_error("the body has been read already, or is locked to a reader");
             return Outcome::Fail(fail).settled(ctx);
         }
         match &mut self.source {
             Source::None => outcome(how, Bytes::new()).settled(ctx),
-            Source::Bytes(bytes) if self.stream.is_none() => {
+            Source::Bytes(held) if self.stream.is_none() => {
                 self.used = true;
-                outcome(how, bytes.clone()).settled(ctx)
+                outcome(how, held.bytes.clone()).settled(ctx)
             }
             Source::Native(shared) => {
                 self.used = true;
-                let body = shared.lock().take();
+                let Some(cursor) = shared.lock().take().or_else(|| self.origin.rewind()) else {
+                    return Outcome::Fail(Fail::type_error(GONE)).settled(ctx);
+                };
                 let vm = vm(ctx)?;
                 let call = vm.call(ctx, "reading a body")?;
-                let (limit, kept) = (call.module.limits.memory, self.kept.clone());
+                let budget = Budget::of(ctx, &vm);
+                let limit = match cursor.side() {
+                    Side::Request | Side::Handled => call.exchange().max_buffered_body(),
+                    _ => u64::MAX,
+                };
                 let owner = call.clone();
                 let mut work = Box::pin(async move {
-                    match collect(body, limit).await {
-                        Ok(bytes) => {
-                            if let Some(kept) = kept {
-                                *kept.lock() = Some(bytes.clone());
-                            }
-                            outcome(how, bytes)
-                        }
+                    match collect(cursor, budget, limit).await {
+                        Ok(bytes) => outcome(how, bytes),
                         Err(error) => {
                             let fail = failed(&error);
                             owner.errors.lock().push(error);
@@ -290,7 +332,7 @@ impl<'js> BodyCell<'js> {
                         }
                     }
                 });
-                // A small body is often there with its head. The invocation polls the rest again.
+                // A small body often arrives with its head. The invocation polls the rest.
                 let mut now = task::Context::from_waker(Waker::noop());
                 if !self.is_aborted()?
                     && let Poll::Ready(outcome) = work.as_mut().poll(&mut now)
@@ -319,7 +361,7 @@ impl<'js> BodyCell<'js> {
         signal.map_or(Ok(false), |signal| signal.get("aborted"))
     }
 
-    /// A second cell with the same content (`clone()`).
+    /// Clones the cell with its content (`clone()`).
     pub(crate) fn tee(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
         if !self.is_null() && (self.used(ctx)? || self.locked(ctx)?) {
             return Err(Exception::throw_type(
@@ -329,7 +371,13 @@ impl<'js> BodyCell<'js> {
         }
         match &self.source {
             Source::None => return Ok(Self::default()),
-            Source::Bytes(bytes) if self.stream.is_none() => return Ok(Self::bytes(bytes.clone())),
+            Source::Bytes(held) if self.stream.is_none() => return Ok(Self::held(held.clone())),
+            Source::Native(shared) => {
+                let cursor = shared.lock().clone().or_else(|| self.origin.rewind());
+                let cursor = cursor.ok_or_else(|| Exception::throw_type(ctx, GONE))?;
+                cursor.count(&Budget::of(ctx, &*vm(ctx)?));
+                return Ok(Self::native(cursor, self.signal.clone()));
+            }
             _ => {}
         }
         let stream = self
@@ -343,85 +391,81 @@ impl<'js> BodyCell<'js> {
         };
         self.source = Source::Stream;
         self.stream = Some(one);
-        Ok(Self {
-            source: Source::Stream,
-            stream: Some(two),
-            ..Self::default()
-        })
+        Ok(Self::streamed(two))
     }
 
-    /// Moves the body out: into another object, or to Rust.
+    /// Moves the body to Rust. A body of the gateway is complete, however much of it the hook has read.
     pub(crate) fn take(&mut self, ctx: &Ctx<'js>) -> Result<OutBody<'js>> {
         if self.is_null() {
             return Ok(OutBody::Empty);
         }
-        if self.used(ctx)? {
-            let kept = self.kept.as_ref().and_then(|k| k.lock().clone());
-            return match kept {
-                Some(bytes) => Ok(OutBody::Bytes(bytes)),
-                None => Err(Exception::throw_type(
-                    ctx,
-                    "the body has been read: make a new Request or Response with another one, or read it by text(), json(), arrayBuffer() or bytes()",
-                )),
-            };
-        }
-        if self.locked(ctx)? {
-            return Err(Exception::throw_type(ctx, "the body is locked to a reader"));
-        }
+        let taken = self.used(ctx)? || self.locked(ctx)?;
+        let gone = || Exception::throw_type(ctx, GONE);
         self.used = true;
-        if let Some(stream) = self.stream.take() {
-            // A stream that JavaScript only looked at is still the native body.
-            let vm = vm(ctx)?;
-            let glue = vm.glue.borrow();
-            let glue = glue.as_ref().ok_or(rquickjs::Error::Unknown)?;
-            let source: Option<Class<StreamSource>> = glue.source.call((stream.clone(),))?;
-            if let Some(body) = source.and_then(|s| s.borrow().whole.lock().take()) {
-                return Ok(OutBody::Native(body));
+        match &self.source {
+            Source::Native(shared) => {
+                let unread = if taken { None } else { shared.lock().take() };
+                let cursor = unread.or_else(|| self.origin.rewind()).ok_or_else(gone)?;
+                let made = (cursor.side() == Side::Made).then(|| cursor.bytes());
+                Ok(made
+                    .flatten()
+                    .map_or(OutBody::Native(cursor), OutBody::Bytes))
             }
-            return Ok(OutBody::Stream(stream));
+            Source::Stream if taken => Err(gone()),
+            Source::Stream => self.stream.clone().map(OutBody::Stream).ok_or_else(gone),
+            _ => Ok(match std::mem::take(&mut self.source) {
+                Source::Bytes(held) => OutBody::Bytes(held.bytes),
+                _ => OutBody::Empty,
+            }),
         }
-        Ok(match std::mem::take(&mut self.source) {
-            Source::Bytes(bytes) => OutBody::Bytes(bytes),
-            Source::Native(shared) => match shared.lock().take() {
-                Some(body) => OutBody::Native(body),
-                None => OutBody::Empty,
-            },
-            Source::None | Source::Stream => OutBody::Empty,
-        })
     }
 
-    /// The bytes of a body that can be sent twice.
-    pub(crate) fn of(out: OutBody<'js>) -> Self {
-        match out {
-            OutBody::Empty => Self::default(),
-            OutBody::Bytes(bytes) => Self::bytes(bytes),
-            OutBody::Native(body) => Self::fetched(body),
-            OutBody::Stream(stream) => Self {
-                source: Source::Stream,
-                stream: Some(stream),
-                ..Self::default()
-            },
+    /// Moves the body into another request. Bytes also stay here, so that a second `fetch` sends them too.
+    pub(super) fn hand_over(&mut self, ctx: &Ctx<'js>) -> Result<Self> {
+        if let Source::Bytes(held) = &self.source {
+            self.used = true;
+            return Ok(Self::held(held.clone()));
         }
+        Ok(match self.take(ctx)? {
+            OutBody::Empty => Self::default(),
+            OutBody::Bytes(bytes) => Self::bytes(ctx, bytes)?,
+            OutBody::Native(cursor) | OutBody::Decoded(cursor) => Self::native(cursor, None),
+            OutBody::Stream(stream) => Self::streamed(stream),
+        })
     }
 }
 
 impl<'js> OutBody<'js> {
-    /// The body as Rust sends it, and once more as bytes when it can be sent again.
+    /// The body for `fetch`, and a copy of the bytes if it can be sent again.
     pub(crate) fn replayable(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<(Body, Option<Bytes>)> {
         let bytes = match &self {
             Self::Empty => Some(Bytes::new()),
             Self::Bytes(bytes) => Some(bytes.clone()),
+            Self::Native(cursor) | Self::Decoded(cursor) => {
+                // A modifier's own message needs its body too.
+                if matches!(cursor.side(), Side::Request | Side::Response) {
+                    cursor.count(&Budget::of(ctx, vm));
+                }
+                matches!(self, Self::Native(_))
+                    .then(|| cursor.bytes())
+                    .flatten()
+            }
             _ => None,
         };
         Ok((self.into_body(ctx, vm)?, bytes))
     }
 
-    /// The body as Rust sends it. A stream of JavaScript is pumped by the invocation in the background.
+    /// The body for Rust. The invocation sends a JavaScript stream in the background.
     pub(crate) fn into_body(self, ctx: &Ctx<'js>, vm: &Vm<'js>) -> Result<Body> {
+        let limited = |side, body| match side {
+            Side::Fetched => super::idle::limited(vm, body),
+            _ => body,
+        };
         match self {
             Self::Empty => Ok(Body::empty()),
             Self::Bytes(bytes) => Ok(Body::from(bytes)),
-            Self::Native(body) => Ok(body),
+            Self::Native(cursor) => Ok(limited(cursor.side(), cursor.into_body())),
+            Self::Decoded(cursor) => Ok(limited(cursor.side(), cursor.into_decoded())),
             Self::Stream(stream) => {
                 let call = vm.call(ctx, "sending a stream")?;
                 let (channel, received) = Channel::new();
@@ -438,62 +482,14 @@ impl<'js> OutBody<'js> {
     }
 }
 
-/// The most that is read, and the error above it.
-async fn collect(body: Option<Body>, limit: usize) -> std::result::Result<Bytes, Error> {
-    let Some(mut body) = body else {
-        return Ok(Bytes::new());
-    };
-    let mut first: Option<Bytes> = None;
-    let mut rest = BytesMut::new();
-    let mut length = 0usize;
-    while !http_body::Body::is_end_stream(&body)
-        && let Some(frame) = body.frame().await
-    {
-        let frame = frame.map_err(|e| Error::classify(e.into()))?;
-        let Ok(data) = frame.into_data() else {
-            continue;
-        };
-        length += data.len();
-        if length > limit {
-            return Err(Error::new(ErrorKind::BodyTooLarge).with_detail(
-                "the body is larger than the memory limit of the module that reads it",
-            ));
-        }
-        match &first {
-            None => first = Some(data),
-            Some(start) => {
-                if rest.is_empty() {
-                    rest.extend_from_slice(start);
-                }
-                rest.extend_from_slice(&data);
-            }
-        }
-    }
-    Ok(match first {
-        Some(all) if rest.is_empty() => all,
-        Some(_) => rest.freeze(),
-        None => Bytes::new(),
-    })
-}
-
-pub(super) fn failed(error: &Error) -> Fail {
-    Fail {
-        code: Some(error.code()),
-        ..Fail::type_error(format!("reading the body failed: {}", error.detail()))
-    }
-}
-
-fn outcome(how: How, bytes: Bytes) -> Outcome {
-    match how {
-        How::Text => Outcome::Text(decoded(&bytes).into_owned()),
-        How::Json => Outcome::Json(bytes),
-        How::Buffer => Outcome::Buffer(bytes),
-        How::Bytes => Outcome::Bytes(bytes),
-    }
-}
-
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     streams::install(ctx)?;
+    native.set(
+        "json",
+        Func::from(|ctx: Ctx<'js>, bytes: Value<'js>| {
+            super::from_json(&ctx, &raw::copy_bytes(&bytes).unwrap_or_default())
+        }),
+    )?;
     native.set(
         "decode",
         Func::from(|bytes: Value<'js>| raw::copy_bytes(&bytes).map(|b| decoded(&b).into_owned())),

@@ -1,5 +1,5 @@
-//! The way of a body out of the engine: one chunk at a time, and an end that is always told. A body that ends without
-//! a word would look whole to whoever receives it.
+//! Carries a body out of the engine, one chunk at a time. The end is always signalled explicitly, because a body that
+//! stops without an error would look complete.
 
 use bytes::Bytes;
 use dgate_core::Error;
@@ -9,33 +9,33 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// The engine's side. The other one is [`Received`].
+/// The engine's side. The other side is [`Received`].
 #[derive(Default)]
 pub(crate) struct Channel(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     chunk: Option<Bytes>,
-    /// How the body ended; the first word counts.
+    /// The result of the body. Only the first one counts.
     end: Option<Result<(), Error>>,
-    /// The receiver is gone.
+    /// Whether the receiver was dropped.
     left: bool,
-    /// The receiver, which waits for a chunk or the end.
+    /// The receiver, if it waits for a chunk or the end.
     receiver: Option<Waker>,
-    /// Who waits for room.
+    /// The sender, if it waits for room.
     sender: Option<Waker>,
-    /// Who waits for the receiver to leave.
+    /// The task that waits for the receiver to be dropped.
     watcher: Option<Waker>,
 }
 
 impl Channel {
-    /// Both sides of a new one.
+    /// Creates both sides.
     pub(crate) fn new() -> (Arc<Self>, Received) {
         let channel = Arc::new(Self::default());
         (channel.clone(), Received(channel))
     }
 
-    /// Sends a chunk as soon as there is room; false when nobody takes it any more.
+    /// Sends a chunk as soon as there is room. Returns false if the receiver was dropped.
     pub(super) fn poll_send(&self, cx: &mut Context<'_>, chunk: &mut Option<Bytes>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.left || state.end.is_some() {
@@ -50,7 +50,7 @@ impl Channel {
         Poll::Ready(true)
     }
 
-    /// Ready when it is over: true when the receiver left before the end.
+    /// Ready after the body is over. Returns true if the receiver was dropped before the end.
     pub(super) fn poll_left(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.left || state.end.is_some() {
@@ -60,7 +60,7 @@ impl Channel {
         Poll::Pending
     }
 
-    /// Ends the body: whole, or broken off by an error. What was sent before still arrives.
+    /// Ends the body normally or with an error. Earlier chunks still arrive.
     pub(crate) fn end(&self, end: Result<(), Error>) {
         let mut state = self.0.lock();
         if state.end.is_some() {
@@ -72,7 +72,7 @@ impl Channel {
         wake(&mut state.watcher);
     }
 
-    /// Whether it has ended, or nobody receives it.
+    /// Whether the body has ended or the receiver was dropped.
     pub(crate) fn is_over(&self) -> bool {
         let state = self.0.lock();
         state.left || state.end.is_some()
@@ -85,7 +85,7 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-/// The body that comes out of a [`Channel`].
+/// The body that receives the chunks of a [`Channel`].
 pub(crate) struct Received(Arc<Channel>);
 
 impl http_body::Body for Received {
@@ -105,7 +105,7 @@ impl http_body::Body for Received {
             state.receiver = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        // An error is told once.
+        // An error is reported once.
         let end = std::mem::replace(end, Ok(()));
         Poll::Ready(end.err().map(Err))
     }

@@ -1,4 +1,4 @@
-//! `ctx`: what a hook knows of its request. Its parts are made when they are asked for.
+//! `ctx`, the context of a hook. Its parts are created on first access.
 
 use super::instance;
 use super::request::{Incoming, Request};
@@ -10,19 +10,21 @@ use rquickjs::class::Trace;
 use rquickjs::{Array, Class, Ctx, Exception, IntoJs, JsLifetime, Object, Result, Value};
 use std::sync::Arc;
 
-/// The argument of every hook.
+/// The argument of each hook.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Context<'js> {
     #[qjs(skip_trace)]
     call: Arc<Call>,
-    /// The request that the hook was given, until somebody asks for it.
+    /// The request of the hook, until JavaScript accesses it.
     #[qjs(skip_trace)]
     incoming: Option<Incoming>,
-    /// The same after that; `request` may be another by now.
+    /// The same request after the first access. The hook may have replaced `request` since then.
     given: Option<Class<'js, Request<'js>>>,
     request: Option<Class<'js, Request<'js>>>,
     response: Option<Class<'js, Response<'js>>>,
+    /// The response of the hook, if it has assigned another one.
+    replaced: Option<Class<'js, Response<'js>>>,
     url: Option<Value<'js>>,
     query: Option<Value<'js>>,
     params: Option<Value<'js>>,
@@ -42,6 +44,7 @@ impl<'js> Context<'js> {
             given: None,
             request: None,
             response,
+            replaced: None,
             url: None,
             query: None,
             params: None,
@@ -55,16 +58,17 @@ impl<'js> Context<'js> {
         &self.call
     }
 
-    /// The request that the hook was given.
+    /// The request that was passed to the hook.
     pub(crate) fn given(&mut self, vm: &Vm<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
         if let Some(incoming) = self.incoming.take() {
-            let made = instance(vm, |known| &known.request, incoming.into_request())?;
+            let request = incoming.into_request(self.call.exchange().downgrade());
+            let made = instance(vm, |known| &known.request, request)?;
             self.given = Some(made);
         }
         Ok(self.given.clone())
     }
 
-    /// The same, or what the hook put in its place.
+    /// The request that was passed to the hook, or its replacement.
     pub(crate) fn request_in_place(
         &mut self,
         vm: &Vm<'js>,
@@ -75,7 +79,7 @@ impl<'js> Context<'js> {
         Ok(self.request.clone())
     }
 
-    /// The request, when nobody has asked for it and nothing is in its place.
+    /// The request, if JavaScript has neither accessed nor replaced it.
     pub(crate) fn untouched(&mut self) -> Option<&mut Incoming> {
         match self.request {
             Some(_) => None,
@@ -83,7 +87,7 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// The URL of the request in place; empty where there is no request.
+    /// The URL of the current request. Empty if there is none.
     fn href(&self) -> Result<String> {
         match (
             self.request.as_ref().or(self.given.as_ref()),
@@ -95,12 +99,22 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// The response that the hook was given, or put in its place.
+    /// The response that was passed to the hook, or its replacement.
     pub(crate) fn response_in_place(&self) -> Option<Class<'js, Response<'js>>> {
         self.response.clone()
     }
 
-    /// Writes `ctx.state` back for the hooks that follow.
+    /// The response that was passed to the hook.
+    pub(crate) fn given_response(&self) -> Option<Class<'js, Response<'js>>> {
+        self.replaced.as_ref().or(self.response.as_ref()).cloned()
+    }
+
+    /// The headers of the request, if JavaScript has accessed or replaced it.
+    pub(crate) fn request_headers(&self) -> Option<http::HeaderMap> {
+        Some(self.request.as_ref()?.borrow().header_map())
+    }
+
+    /// Stores `ctx.state` for the following hooks.
     pub(crate) fn store_state(this: &Class<'js, Self>, ctx: &Ctx<'js>) -> Result<()> {
         let (state, call) = {
             let this = this.borrow();
@@ -109,7 +123,7 @@ impl<'js> Context<'js> {
                 None => return Ok(()),
             }
         };
-        // What is not borrowed any more a `toJSON` may look at.
+        // The borrow has ended, because a `toJSON` may access the context.
         let Some(json) = super::to_json(ctx, state)? else {
             return Ok(());
         };
@@ -149,7 +163,7 @@ impl<'js> Context<'js> {
         }
     }
 
-    /// `request = …`: puts another in its place, as returning it does.
+    /// `request = …`: replaces the request, like returning one.
     #[qjs(set, rename = "request")]
     pub fn set_request(&mut self, request: Class<'js, Request<'js>>) {
         self.request = Some(request);
@@ -171,10 +185,11 @@ impl<'js> Context<'js> {
         if self.response.is_none() {
             return Err(Exception::throw_type(
                 &ctx,
-                "there is a ctx.response in responseModifier only: return a Response",
+                "ctx.response exists in responseModifier only: return a Response",
             ));
         }
-        self.response = Some(response);
+        let before = self.response.replace(response);
+        self.replaced = self.replaced.take().or(before);
         Ok(())
     }
 
@@ -356,7 +371,7 @@ impl<'js> Context<'js> {
     }
 }
 
-/// `client.tls`, for a request that came over TLS.
+/// `client.tls`, for requests over TLS.
 fn tls<'js>(ctx: &Ctx<'js>, client: &Object<'js>, call: &Call) -> Result<()> {
     let exchange = call.exchange();
     let Some(tls) = &exchange.client().tls else {

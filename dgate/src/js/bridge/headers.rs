@@ -1,10 +1,11 @@
 //! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings.
 
 use super::New;
+use super::coding::{is_marked, set_mark};
 use super::request::{is_framing, unframe};
 use super::{instance, text};
 use crate::js::vm::vm;
-use http::header::{HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
+use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
 use rquickjs::function::{Constructor, Func, Opt, This};
 use rquickjs::{
@@ -18,13 +19,13 @@ use rquickjs::{
 pub struct Headers {
     #[qjs(skip_trace)]
     map: HeaderMap,
-    /// What the map said of the framing before the first change to that.
+    /// The framing headers before their first change.
     #[qjs(skip_trace)]
     framing: Option<Framing>,
 }
 
 impl Headers {
-    /// The map, for a change to one name.
+    /// The map for a change of this name.
     fn changing(&mut self, name: &HeaderName) -> &mut HeaderMap {
         if self.framing.is_none() && is_framing(name) {
             self.framing = Some(framing(&self.map));
@@ -47,7 +48,7 @@ impl Headers {
         Ok(headers)
     }
 
-    // Arguments are read before the object is borrowed: their `toString` may use it.
+    // Arguments are converted before the object is borrowed, because their `toString` may use it.
 
     /// Adds a value.
     pub fn append<'js>(
@@ -61,7 +62,7 @@ impl Headers {
         append(&ctx, this.changing(&name), name, value)
     }
 
-    /// Puts a value in place of all of that name.
+    /// Replaces all values of a name.
     pub fn set<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
@@ -96,7 +97,7 @@ impl Headers {
         joined(&ctx, &this.try_borrow()?.map, &header_name(&ctx, &name.0)?)
     }
 
-    /// Whether there is a value.
+    /// Whether the name has a value.
     pub fn has<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
@@ -106,7 +107,7 @@ impl Headers {
         Ok(this.try_borrow()?.map.contains_key(name))
     }
 
-    /// The values of `Set-Cookie`, one by one.
+    /// The values of `Set-Cookie` as a list.
     #[qjs(rename = "getSetCookie")]
     pub fn get_set_cookie(&self) -> Vec<String> {
         self.map.get_all(SET_COOKIE).iter().map(decode).collect()
@@ -118,10 +119,13 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("headersList", Func::from(list))
 }
 
-/// `[name, value]` of each header, sorted, `Set-Cookie` one by one.
+/// `[name, value]` of each header, sorted. Each `Set-Cookie` has its own entry.
 fn list<'js>(ctx: Ctx<'js>, headers: Class<'js, Headers>) -> Result<Vec<Vec<Value<'js>>>> {
     let headers = headers.borrow();
     let mut names: Vec<&HeaderName> = headers.map.keys().collect();
+    if is_marked(&headers.map) {
+        names.retain(|name| **name != CONTENT_ENCODING);
+    }
     names.sort_unstable_by_key(|name| name.as_str());
     let mut pairs = Vec::with_capacity(names.len());
     for name in names {
@@ -161,7 +165,7 @@ fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Val
     all.into_js(ctx)
 }
 
-/// A header value as a byte string: each byte one character.
+/// Converts a header value into a byte string with one character per byte.
 fn decode(value: &HeaderValue) -> String {
     match value.to_str() {
         Ok(text) => text.to_owned(),
@@ -178,11 +182,14 @@ fn append(ctx: &Ctx<'_>, map: &mut HeaderMap, name: HeaderName, value: HeaderVal
 
 fn header_name(ctx: &Ctx<'_>, name: &str) -> Result<HeaderName> {
     HeaderName::from_bytes(name.as_bytes()).map_err(|_| {
-        Exception::throw_type(ctx, &format!("{name:?} is no header name (RFC 9110 §5.1)"))
+        Exception::throw_type(
+            ctx,
+            &format!("invalid header name {name:?} (RFC 9110 §5.1)"),
+        )
     })
 }
 
-/// A byte string without CR, LF and NUL, whitespace around it taken off.
+/// Converts a byte string without CR, LF and NUL, and removes surrounding whitespace.
 fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
     let text = match value.as_string() {
         Some(string) => text(ctx, string)?,
@@ -192,7 +199,7 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
     let wrong = |what| {
         Exception::throw_type(
             ctx,
-            &format!("a header value must not hold {what} (RFC 9110 §5.5)"),
+            &format!("a header value must not contain {what} (RFC 9110 §5.5)"),
         )
     };
     if bare.is_ascii() {
@@ -211,7 +218,7 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
         .map_err(|_| wrong("line breaks, NUL or other control characters"))
 }
 
-/// Fills a map from anything that `new Headers()` takes.
+/// Fills a map from any argument that `new Headers()` accepts.
 pub(super) fn fill<'js>(ctx: &Ctx<'js>, map: &mut HeaderMap, init: &Value<'js>) -> Result<()> {
     let Some(object) = init.as_object() else {
         return Err(Exception::throw_type(
@@ -263,7 +270,7 @@ pub(super) fn fill<'js>(ctx: &Ctx<'js>, map: &mut HeaderMap, init: &Value<'js>) 
     Ok(())
 }
 
-/// Fields that say how a message is framed.
+/// The headers that define the framing of a message.
 type Framing = Vec<(HeaderName, HeaderValue)>;
 
 fn framing(map: &HeaderMap) -> Framing {
@@ -271,7 +278,7 @@ fn framing(map: &HeaderMap) -> Framing {
     fields.map(|(n, v)| (n.clone(), v.clone())).collect()
 }
 
-/// The headers of a request or response: a map until JavaScript asks for the object.
+/// The headers of a request or response: a map until JavaScript accesses the object.
 #[derive(Trace, JsLifetime)]
 pub(super) enum HeadersCell<'js> {
     Map(#[qjs(skip_trace)] HeaderMap),
@@ -279,7 +286,7 @@ pub(super) enum HeadersCell<'js> {
 }
 
 impl<'js> HeadersCell<'js> {
-    /// The object; always the same one.
+    /// The object. Always the same one.
     pub(super) fn object(&mut self, ctx: &Ctx<'js>) -> Result<Class<'js, Headers>> {
         if let Self::Map(map) = self {
             let headers = Headers {
@@ -294,7 +301,7 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Takes the map out, or copies it when JavaScript may look at it later.
+    /// Takes the map, or copies it if JavaScript may still access it.
     pub(super) fn take(&mut self, keep: bool) -> HeaderMap {
         match self {
             Self::Map(map) if keep => map.clone(),
@@ -304,14 +311,15 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// The same for a message whose body stays as it is: so does its framing, whatever JavaScript has set. A
-    /// length that is not that of the body would be another message for whoever reads it.
+    /// Like [`Self::take`], for a message whose body is unchanged. It keeps the original framing headers, whatever
+    /// JavaScript has set. A wrong length would change the message for its receiver.
     pub(super) fn take_framed(&mut self, keep: bool) -> HeaderMap {
         let framing = match self {
             Self::Map(_) => None,
             Self::Object(object) => object.borrow_mut().framing.take(),
         };
         let mut map = self.take(keep);
+        set_mark(&mut map, false);
         if let Some(framing) = framing {
             unframe(&mut map);
             for (name, value) in framing {
@@ -321,7 +329,7 @@ impl<'js> HeadersCell<'js> {
         map
     }
 
-    /// Looks at the map.
+    /// Reads the map.
     pub(super) fn with<R>(&self, look: impl FnOnce(&HeaderMap) -> R) -> R {
         match self {
             Self::Map(map) => look(map),
@@ -329,7 +337,7 @@ impl<'js> HeadersCell<'js> {
         }
     }
 
-    /// Sets a header when there is none of its name.
+    /// Sets a header unless it exists.
     pub(super) fn default(&mut self, name: HeaderName, value: HeaderValue) {
         match self {
             Self::Map(map) => {

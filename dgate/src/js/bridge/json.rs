@@ -1,8 +1,9 @@
-//! JSON between the engine and Rust. `JSON.stringify` makes an array of keys and several strings for each object,
-//! and `JSON.parse` a string for each key; plain data needs neither.
+//! Converts JSON between the engine and Rust. For plain data, this is faster than `JSON.stringify`, which creates an
+//! array of keys and several strings per object, and than `JSON.parse`, which creates a string per key.
 //!
-//! Both give what the engine's own would, and leave to it what is not plain: values deeper than [`DEPTH`] (a circle
-//! is deeper), objects with a prototype of their own, and texts that are wrong, for which it has the words.
+//! The results equal those of the engine. The engine handles everything that is not plain data: values deeper than
+//! [`DEPTH`], which includes cycles, objects with other prototypes, and invalid texts, so that the error messages are
+//! its own.
 
 use super::text::{decoded, text};
 use crate::js::call::{Call, Limit};
@@ -20,19 +21,19 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use std::cell::{Cell, RefCell};
 use std::fmt;
 
-/// How deep values are followed.
+/// Maximum depth of converted values.
 const DEPTH: usize = 64;
 
-/// How many different keys are remembered in one text.
+/// Maximum number of different keys that are cached per text.
 const KEYS: usize = 16;
 
-/// How many values are read or written before the clock is looked at.
+/// Number of values between two checks of the time limit.
 const STEPS: u32 = 1024;
 
-/// The most bytes of text while a module is loaded. Later it is `limits.memory`.
+/// Maximum size of a text in bytes while a module is loaded. Afterwards, the limit is `limits.memory`.
 const LOADING: usize = 1024 * 1024;
 
-/// `JSON.stringify(value)` in UTF-8; `None` for a value without a JSON form.
+/// `JSON.stringify(value)` in UTF-8. `None` for values without a JSON form.
 pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<Vec<u8>>> {
     let vm = vm(ctx)?;
     let glue = vm.glue.borrow();
@@ -53,7 +54,7 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<V
     Ok(has_form.then_some(writer.out))
 }
 
-/// `JSON.parse(text)`, of bytes as [`decoded`] reads them.
+/// `JSON.parse(text)` for bytes, which are decoded with [`decoded`].
 pub(crate) fn from_json<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<Value<'js>> {
     let json = decoded(bytes);
     let vm = vm(ctx)?;
@@ -67,14 +68,24 @@ pub(crate) fn from_json<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<Value<'js>>
     match reader.deserialize(&mut source) {
         Ok(value) if source.end().is_ok() => Ok(value),
         _ if reader.steps.over.get() => Err(late(ctx)),
-        _ => {
+        result => {
             ctx.catch();
+            // The engine's parser reports a NUL and very deep nesting with other errors than `SyntaxError`.
+            let deep = result.is_err_and(|error| error.to_string().starts_with("recursion limit"));
+            if (deep || json.contains('\0'))
+                && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(&json)
+            {
+                return Err(rquickjs::Exception::throw_syntax(
+                    ctx,
+                    &format!("invalid JSON: {error}"),
+                ));
+            }
             ctx.json_parse(json.as_bytes())
         }
     }
 }
 
-/// The interrupt of the engine does not reach loops of ours: they ask for the time themselves.
+/// Counts steps. The engine's interrupt handler does not run in native loops, so they check the time themselves.
 struct Steps<'a> {
     clock: &'a Clock,
     count: Cell<u32>,
@@ -90,7 +101,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Counts a value; false when the time is over.
+    /// Counts a value. Returns false if the time is over.
     fn go_on(&self) -> bool {
         self.count.set(self.count.get() + 1);
         if self.count.get() >= STEPS {
@@ -101,36 +112,36 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// The clock has noted that the invocation is at its limit; this only leads out.
+/// The clock has recorded that the invocation exceeded its limit. This error only ends the loop.
 fn late(ctx: &Ctx<'_>) -> Error {
     Exception::throw_message(ctx, "interrupted")
 }
 
-/// Where a value was found, for its `toJSON`.
+/// The position of a value, for its `toJSON`.
 enum Key<'a, 'js> {
     Root,
     Index(usize),
     Name(&'a Atom<'js>),
 }
 
-/// ECMAScript §25.5.2, without replacer and indentation.
+/// ECMAScript §25.5.2 without replacer and indentation.
 struct Writer<'a, 'js> {
     ctx: &'a Ctx<'js>,
     call: Option<&'a Call>,
     /// `Object.prototype`
     plain: &'a Object<'js>,
     out: Vec<u8>,
-    /// The most bytes of text: it is not in the engine's memory, whose limit it has.
+    /// Maximum size of the text in bytes. The text is outside the engine's memory, but has the same limit.
     limit: usize,
-    /// A list has begun, whose members may have the same keys again and again.
+    /// Whether a list has started. Its members often repeat the same keys.
     list: bool,
-    /// Keys as they are written, with their colon.
+    /// Encoded keys with their colon.
     keys: Vec<(Atom<'js>, Box<[u8]>)>,
     steps: Steps<'a>,
 }
 
 impl<'js> Writer<'_, 'js> {
-    /// False when the value has no JSON form; then nothing was written.
+    /// Writes a value. Returns false and writes nothing if the value has no JSON form.
     fn value(&mut self, value: Value<'js>, key: &Key<'_, 'js>, depth: usize) -> Result<bool> {
         if self.out.len() > self.limit {
             return Err(self.exceeded());
@@ -157,7 +168,7 @@ impl<'js> Writer<'_, 'js> {
         self.members(&object, depth)
     }
 
-    /// Anything but an object that this can follow.
+    /// Writes any value except an object of a supported kind.
     fn primitive(&mut self, value: Value<'js>) -> Result<bool> {
         if let Some(int) = value.as_int() {
             self.int(int.into());
@@ -176,7 +187,7 @@ impl<'js> Writer<'_, 'js> {
         Ok(true)
     }
 
-    /// An object whose `toJSON` has had its say.
+    /// Writes an object after its `toJSON` was called.
     fn members(&mut self, object: &Object<'js>, depth: usize) -> Result<bool> {
         if object.is_array()
             && let Some(array) = object.as_array()
@@ -256,7 +267,7 @@ impl<'js> Writer<'_, 'js> {
         })?;
         match written {
             true => Ok(true),
-            // Lone surrogates are no UTF-8: they are escaped.
+            // Lone surrogates are not valid UTF-8, so the engine escapes them.
             false => self.engine(string.clone().into_value()),
         }
     }
@@ -304,10 +315,10 @@ impl<'js> Writer<'_, 'js> {
     }
 }
 
-/// Makes values of what serde reads. What it cannot read or make is read again by the engine.
+/// Creates values from the events of serde. If that fails, the engine parses the text again.
 struct Reader<'a, 'js> {
     ctx: &'a Ctx<'js>,
-    /// A list has begun, whose members may have the same keys again and again.
+    /// Whether a list has started. Its members often repeat the same keys.
     list: Cell<bool>,
     keys: RefCell<Vec<(Box<str>, Atom<'js>)>>,
     steps: Steps<'a>,
@@ -377,7 +388,7 @@ impl<'de, 'js> Visitor<'de> for &Reader<'_, 'js> {
         let object = Object::new(self.ctx.clone()).map_err(A::Error::custom)?;
         while let Some(key) = map.next_key_seed(Name(self))? {
             let value = Property::from(map.next_value_seed(self)?);
-            // Defined, not set: a key may be `__proto__`.
+            // Defines the property instead of setting it, because the key may be `__proto__`.
             let value = value.writable().enumerable().configurable();
             object.prop(key, value).map_err(A::Error::custom)?;
         }
@@ -385,7 +396,7 @@ impl<'de, 'js> Visitor<'de> for &Reader<'_, 'js> {
     }
 }
 
-/// Reads a key.
+/// Reads an object key.
 struct Name<'a, 'b, 'js>(&'a Reader<'b, 'js>);
 
 impl<'de, 'js> DeserializeSeed<'de> for Name<'_, '_, 'js> {

@@ -1,15 +1,23 @@
-//! `Headers`, `Request`, `Response` and the context, as JavaScript sees them: native classes whose parts are
-//! made when they are asked for. What a hook does not touch is moved, not converted.
+//! The native classes `Headers`, `Request`, `Response` and the context. Their parts are created on first access.
+//! Everything that a hook does not access is moved and not converted.
 
 pub(super) mod body;
+mod budget;
 pub(super) mod channel;
+pub(super) mod coding;
 pub(super) mod context;
 pub(super) mod headers;
+mod idle;
 mod json;
+pub(super) mod message;
 pub(super) mod request;
 pub(super) mod response;
+mod signal;
 mod streams;
+pub(super) mod tape;
 mod text;
+pub(super) mod validators;
+mod whole;
 
 pub(super) use json::{from_json, to_json};
 pub(super) use text::text;
@@ -19,7 +27,7 @@ use rquickjs::class::JsClass;
 use rquickjs::function::{FromParam, ParamRequirement, ParamsAccessor};
 use rquickjs::{Class, Ctx, Exception, Object, Result};
 
-/// The parameter of a constructor that wants to be called by `new`.
+/// A constructor parameter that requires a call with `new`.
 pub(crate) struct New;
 
 impl<'js> FromParam<'js> for New {
@@ -50,7 +58,8 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// An object of a class whose prototype is in the glue. [`Class::instance`] looks for it in a table each time.
+/// Creates an instance with the prototype from the glue. [`Class::instance`] searches for the prototype in a table each
+/// time.
 pub(crate) fn instance<'js, C: JsClass<'js>>(
     vm: &Vm<'js>,
     prototype: impl for<'a> Fn(&'a Glue<'js>) -> &'a Object<'js>,

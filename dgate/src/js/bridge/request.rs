@@ -1,15 +1,19 @@
 //! `Request` (WHATWG Fetch §5.4).
 
 use super::New;
-use super::body::{BodyCell, How, OutBody, Spare};
+use super::body::{BodyCell, OutBody};
+use super::coding::Coding;
 use super::headers::{Headers, HeadersCell, fill, instance_of};
-use super::text;
+use super::tape::Cursor;
+use super::whole::How;
+use super::{message, signal, text};
 use crate::js::vm::{Vm, vm};
 use dgate_core::Body;
-use http::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
+use dgate_core::exchange::WeakExchange;
+use http::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, TE, UPGRADE};
 use http::{Method, Uri};
 use rquickjs::class::Trace;
-use rquickjs::function::{Constructor, Opt};
+use rquickjs::function::Opt;
 use rquickjs::{
     Class, Coerced, Ctx, Exception, FromJs, JsLifetime, Object, Promise, Result,
     String as JsString, Value,
@@ -30,9 +34,12 @@ pub struct Request<'js> {
     signal: Option<Value<'js>>,
     #[qjs(skip_trace)]
     redirect: Redirect,
+    /// Set for the client's request and for requests that are made from it.
+    #[qjs(skip_trace)]
+    client: Option<WeakExchange>,
 }
 
-/// What `fetch` does with a redirect.
+/// How `fetch` handles redirects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Redirect {
     #[default]
@@ -41,10 +48,10 @@ pub(crate) enum Redirect {
     Manual,
 }
 
-/// A URL, absolute; that of the client's request is put together when it is asked for.
+/// An absolute URL. The URL of the client's request is composed on first access.
 enum Address {
     Text(String),
-    /// Parsed once, for `fetch`.
+    /// Already parsed, for `fetch`.
     Url(Url),
     Origin {
         https: bool,
@@ -52,16 +59,18 @@ enum Address {
     },
 }
 
-/// What `fetch` sends.
+/// The data that `fetch` sends.
 pub(crate) struct Outgoing<'js> {
     pub(crate) method: Method,
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) body: OutBody<'js>,
     pub(crate) redirect: Redirect,
+    /// The client that asks for an upgrade with this request, and the protocol.
+    pub(crate) upgrade: Option<(WeakExchange, HeaderValue)>,
 }
 
-/// Whether a header field describes the connection or the framing, which are the gateway's business.
+/// Whether a header describes the connection or the framing, which the gateway controls.
 pub(super) fn is_framing(name: &HeaderName) -> bool {
     let name = name.as_str();
     match name.len() {
@@ -74,15 +83,15 @@ pub(super) fn is_framing(name: &HeaderName) -> bool {
     }
 }
 
-/// Takes the framing of another message out of headers that JavaScript copied.
+/// Removes the framing headers of another message, which JavaScript may have copied.
 pub(super) fn unframe(headers: &mut HeaderMap) {
-    // Looking through the names costs less than looking for each of the seven.
+    // One pass over the names costs less than seven lookups.
     while let Some(name) = headers.keys().find(|name| is_framing(name)).cloned() {
         headers.remove(name);
     }
 }
 
-/// A request of JavaScript in the place of the client's.
+/// A request that JavaScript has created in place of the client's.
 pub(crate) struct Replaced {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -90,41 +99,44 @@ pub(crate) struct Replaced {
     pub(crate) body: Body,
 }
 
-/// The client's request, until JavaScript asks for it: most hooks look at one thing or at nothing.
+/// The client's request until JavaScript accesses it. Most hooks access one part of it or none.
 pub(crate) struct Incoming {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
-    /// Copied by the first hook that looks, where several may.
+    /// Copied by the first hook that accesses them, because several hooks may.
     pub(crate) headers: Arc<HeaderMap>,
     pub(crate) https: bool,
-    /// Absent where the body is gone already.
-    pub(crate) body: Option<Spare>,
+    /// `None` if the body is empty or was already sent.
+    pub(crate) body: Option<Cursor>,
 }
 
 impl Incoming {
-    /// Takes what goes on when JavaScript has not asked; what is left looks as if it had.
+    /// Takes the request if JavaScript has not accessed it. The rest keeps its shape.
     pub(crate) fn take(&mut self) -> (HeaderMap, Option<Body>) {
         let headers = Arc::unwrap_or_clone(std::mem::take(&mut self.headers));
-        (headers, self.body.take().and_then(Spare::take))
+        (headers, self.body.take().map(Cursor::into_body))
     }
 
-    /// The URL that [`Request::href`] gives.
+    /// The same URL as [`Request::href`].
     pub(crate) fn href(&self) -> String {
         absolute(self.https, &self.uri, &self.headers)
     }
 
-    /// As hooks see it.
-    pub(crate) fn into_request<'js>(self) -> Request<'js> {
+    /// Converts this into the object for hooks.
+    pub(crate) fn into_request<'js>(self, client: WeakExchange) -> Request<'js> {
+        let mut headers = Arc::unwrap_or_clone(self.headers);
         Request {
             method: self.method,
             url: Address::Origin {
                 https: self.https,
                 uri: self.uri,
             },
-            headers: HeadersCell::Map(Arc::unwrap_or_clone(self.headers)),
-            body: self.body.map(BodyCell::spared).unwrap_or_default(),
+            body: BodyCell::arrived(self.body, Coding::mark(&mut headers)),
+            headers: HeadersCell::Map(headers),
             signal: None,
-            redirect: Redirect::Follow,
+            // Redirects and their cookies are meant for the client.
+            redirect: Redirect::Manual,
+            client: Some(client),
         }
     }
 }
@@ -151,10 +163,11 @@ impl<'js> Request<'js> {
             body,
             signal: None,
             redirect: Redirect::Follow,
+            client: None,
         }
     }
 
-    /// What `new Request(input, init)` is.
+    /// `new Request(input, init)`.
     pub(crate) fn of(ctx: &Ctx<'js>, input: Value<'js>, init: Option<Value<'js>>) -> Result<Self> {
         let init = init.filter(|i| !i.is_undefined() && !i.is_null());
         let init = match &init {
@@ -172,7 +185,7 @@ impl<'js> Request<'js> {
         let other = input.as_object().and_then(Class::<Request>::from_object);
         let (mut request, inherited) = match &other {
             Some(other) => {
-                // A Request from which a second one is made gives its body to it.
+                // A request that is created from another one takes over its body.
                 let other = other.try_borrow()?;
                 let url = match &other.url {
                     Address::Url(url) => Address::Url(url.clone()),
@@ -185,6 +198,7 @@ impl<'js> Request<'js> {
                     body: BodyCell::default(),
                     signal: other.signal.clone(),
                     redirect: other.redirect,
+                    client: other.client.clone(),
                 };
                 (made, true)
             }
@@ -200,6 +214,7 @@ impl<'js> Request<'js> {
                     body: BodyCell::default(),
                     signal: None,
                     redirect: Redirect::Follow,
+                    client: None,
                 };
                 (made, false)
             }
@@ -225,7 +240,11 @@ impl<'js> Request<'js> {
                 }
             };
         }
-        if let Some(signal) = field("signal")? {
+        if let Some(model) = init.and_then(Class::<Request>::from_object) {
+            // The getter would create a signal, which most modules never use.
+            let model = model.try_borrow()?;
+            (request.signal, request.client) = (model.signal.clone(), model.client.clone());
+        } else if let Some(signal) = field("signal")? {
             request.signal = match signal.as_object() {
                 None if signal.is_null() => None,
                 Some(object) if is_signal(ctx, object)? => Some(signal),
@@ -258,7 +277,7 @@ impl<'js> Request<'js> {
                                 "a GET or HEAD request has no body",
                             ));
                         }
-                        request.body = BodyCell::of(other.body.take(ctx)?);
+                        request.body = other.body.hand_over(ctx)?;
                     }
                 }
             }
@@ -277,12 +296,12 @@ impl<'js> Request<'js> {
         }
     }
 
-    /// The signal, when there is one already.
+    /// The signal, if it was already created.
     pub(crate) fn signal_if_any(&self) -> Option<Value<'js>> {
         self.signal.clone()
     }
 
-    /// Gives the client's request back to Rust.
+    /// Returns the client's request to Rust.
     pub(crate) fn give_back(
         &mut self,
         ctx: &Ctx<'js>,
@@ -293,7 +312,12 @@ impl<'js> Request<'js> {
         Ok((self.headers.take_framed(keep), body))
     }
 
-    /// Takes this request, made by JavaScript, to go on in the place of the original.
+    /// A copy of the headers.
+    pub(crate) fn header_map(&self) -> HeaderMap {
+        self.headers.with(Clone::clone)
+    }
+
+    /// Takes this request, which JavaScript has created, to replace the original one.
     pub(crate) fn replace(
         &mut self,
         ctx: &Ctx<'js>,
@@ -302,13 +326,13 @@ impl<'js> Request<'js> {
         keep: bool,
     ) -> Result<Replaced> {
         let url = self.href();
-        let url =
-            Url::parse(&url).map_err(|e| Exception::throw_type(ctx, &format!("{url}: {e}")))?;
+        let url = Url::parse(&url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
         let target = &url[url::Position::BeforePath..url::Position::AfterQuery];
         let uri: Uri = target
             .parse()
-            .map_err(|_| Exception::throw_type(ctx, &format!("{target} is no request target")))?;
+            .map_err(|_| Exception::throw_type(ctx, "the URL has no valid path"))?;
         let mut headers = self.headers.take(keep || self.body.is_made_later());
+        let (upgrades, te) = (headers.contains_key(UPGRADE), headers.contains_key(TE));
         unframe(&mut headers);
         let authority = &url[url::Position::BeforeHost..url::Position::AfterPort];
         if !headers.contains_key(HOST)
@@ -316,46 +340,64 @@ impl<'js> Request<'js> {
         {
             headers.insert(HOST, host);
         }
-        // What the gateway says about the way here is not the module's to drop.
+        // A module must not drop the headers in which the gateway describes the client.
         original.headers.with(|original| {
+            if let (true, Some(protocol)) = (upgrades, original.get(UPGRADE)) {
+                message::upgrade(&mut headers, protocol.clone());
+            }
+            // gRPC needs `TE: trailers`.
+            if let (true, Some(te)) = (te, original.get(TE)) {
+                message::put(&mut headers, TE, te.clone());
+            }
             for (name, value) in original {
                 let ours = name.as_str().starts_with("x-forwarded-")
                     || matches!(
                         name.as_str(),
-                        "x-request-id" | "traceparent" | "tracestate" | "forwarded" | "via"
+                        "x-real-ip"
+                            | "x-request-id"
+                            | "traceparent"
+                            | "tracestate"
+                            | "forwarded"
+                            | "via"
+                            | "cdn-loop"
                     );
                 if ours && !headers.contains_key(name) {
                     headers.insert(name.clone(), value.clone());
                 }
             }
         });
+        let body = message::request(&mut headers, self.body.take(ctx)?).into_body(ctx, vm)?;
+        message::declare_empty(&self.method, &mut headers, &body);
         Ok(Replaced {
             method: self.method.clone(),
             uri,
             headers,
-            body: self.body.take(ctx)?.into_body(ctx, vm)?,
+            body,
         })
     }
 
-    /// Takes what `fetch` sends out of a request that nobody else has.
+    /// Takes the data for `fetch` from a request that only `fetch` uses.
     pub(crate) fn outgoing(&mut self, ctx: &Ctx<'js>) -> Result<Outgoing<'js>> {
         let url = match std::mem::take(&mut self.url) {
             Address::Url(url) => url,
             other => {
                 self.url = other;
                 let url = self.href();
-                Url::parse(&url)
-                    .map_err(|e| Exception::throw_type(ctx, &format!("fetch: {url}: {e}")))?
+                Url::parse(&url).map_err(|e| {
+                    Exception::throw_type(ctx, &format!("fetch: {}", not_absolute(e)))
+                })?
             }
         };
         let mut headers = self.headers.take(false);
+        let upgrade = self.client.take().zip(headers.get(UPGRADE).cloned());
         unframe(&mut headers);
         headers.remove(HOST);
         Ok(Outgoing {
             method: self.method.clone(),
             url,
+            body: message::request(&mut headers, self.body.take(ctx)?),
             headers,
-            body: self.body.take(ctx)?,
+            upgrade,
             redirect: self.redirect,
         })
     }
@@ -363,7 +405,18 @@ impl<'js> Request<'js> {
 
 fn absolute(https: bool, uri: &Uri, headers: &HeaderMap) -> String {
     let https = match headers.get("x-forwarded-proto") {
-        Some(proto) => proto.as_bytes().eq_ignore_ascii_case(b"https"),
+        Some(proto) => {
+            let first = proto
+                .to_str()
+                .unwrap_or("")
+                .split(',')
+                .next()
+                .unwrap_or("")
+                .trim();
+            ["https", "wss", "on"]
+                .iter()
+                .any(|secure| first.eq_ignore_ascii_case(secure))
+        }
         None => https,
     };
     let host = headers
@@ -425,15 +478,13 @@ impl<'js> Request<'js> {
         self.body.used(&ctx)
     }
 
-    /// `signal`: made when it is asked for and there was none.
+    /// `signal`: created on first access.
     #[qjs(get, rename = "signal", enumerable, configurable)]
     pub fn signal(&mut self, ctx: Ctx<'js>) -> Result<Value<'js>> {
         if let Some(signal) = &self.signal {
             return Ok(signal.clone());
         }
-        let controller: Constructor = ctx.globals().get("AbortController")?;
-        let controller: Object = controller.construct(())?;
-        let signal: Value = controller.get("signal")?;
+        let signal = signal::of_client(&ctx, self.client.as_ref().and_then(WeakExchange::upgrade))?;
         self.signal = Some(signal.clone());
         Ok(signal)
     }
@@ -475,6 +526,7 @@ impl<'js> Request<'js> {
             headers: HeadersCell::Map(self.headers.with(Clone::clone)),
             body: self.body.tee(&ctx)?,
             signal: self.signal.clone(),
+            client: self.client.clone(),
             redirect: self.redirect,
         })
     }
@@ -488,7 +540,7 @@ fn is_signal<'js>(ctx: &Ctx<'js>, object: &Object<'js>) -> Result<bool> {
         .is_some_and(|glue| instance_of(object, &glue.abort_signal)))
 }
 
-/// A method, the common ones in upper case (Fetch, "normalize a method").
+/// Normalises a method: common ones are in upper case (Fetch, "normalize a method").
 fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
     let text = Coerced::<String>::from_js(ctx, value.clone())?.0;
     let upper = text.to_ascii_uppercase();
@@ -503,18 +555,24 @@ fn method<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Method> {
         _ => &text,
     };
     Method::from_bytes(name.as_bytes())
-        .map_err(|_| Exception::throw_type(ctx, &format!("{text:?} is no HTTP method")))
+        .map_err(|_| Exception::throw_type(ctx, &format!("invalid HTTP method {text:?}")))
+}
+
+/// The error for a URL that is not absolute. It omits the URL, which may be the secret address of a webhook, because
+/// messages are logged.
+pub(super) fn not_absolute(error: url::ParseError) -> String {
+    format!("the URL is not an absolute one: {error}")
 }
 
 /// An absolute URL without credentials.
 fn parse(ctx: &Ctx<'_>, url: &str) -> Result<Url> {
     let parsed = vm(ctx)?
         .parse_url(url)
-        .map_err(|e| Exception::throw_type(ctx, &format!("{url:?} is no absolute URL: {e}")))?;
+        .map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
     if !parsed.username().is_empty() || parsed.password().is_some() {
         return Err(Exception::throw_type(
             ctx,
-            "the URL of a request must not hold credentials",
+            "the URL of a request must not contain credentials",
         ));
     }
     Ok(parsed)

@@ -1,14 +1,20 @@
 //! `Response` (WHATWG Fetch §5.5).
 
-use super::body::{BodyCell, How};
+use super::body::BodyCell;
+use super::coding::Coding;
 use super::headers::{Headers, HeadersCell, fill};
-use super::request::unframe;
+use super::message::{self, Asked, Received, is_bodiless};
+use super::request::not_absolute;
+use super::tape::Cursor;
+use super::whole::How;
 use super::{New, instance};
 use crate::js::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
 use http::StatusCode;
-use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
+use http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION,
+};
 use rquickjs::class::Trace;
 use rquickjs::function::Opt;
 use rquickjs::{
@@ -30,67 +36,99 @@ pub struct Response<'js> {
     kind: Kind,
 }
 
-/// Where a response comes from.
+/// The origin of a response.
 #[derive(Clone)]
 enum Kind {
-    /// `new Response()` and its siblings.
+    /// Created with `new Response()` or a static method.
     Made,
     /// `Response.error()`
     Error,
     /// `fetch`
     Fetched { url: String, redirected: bool },
-    /// The gateway's own, in `ctx.response`.
+    /// The gateway's response in `ctx.response`.
     Given,
 }
 
 impl<'js> Response<'js> {
-    /// The gateway's response, as a hook sees it.
-    pub(crate) fn given(status: StatusCode, headers: HeaderMap, body: BodyCell<'js>) -> Self {
+    /// The gateway's response for a hook.
+    pub(crate) fn given(status: StatusCode, mut headers: HeaderMap, body: Option<Cursor>) -> Self {
+        let body = body.filter(|_| !is_bodiless(status.as_u16()));
+        let body = BodyCell::arrived(body, Coding::mark(&mut headers));
         Self {
             kind: Kind::Given,
             ..Self::made(status.as_u16(), headers, body)
         }
     }
 
-    /// Whether it is the gateway's own.
+    /// Whether this is the gateway's response.
     pub(crate) fn is_given(&self) -> bool {
         matches!(self.kind, Kind::Given)
     }
 
-    /// What `fetch` brought.
+    /// Whether the module has read the body of a response to HEAD. The body that it makes from that is not that of GET.
+    pub(crate) fn misleads(&self, asked: &Asked) -> bool {
+        asked.head && self.body.was_missed()
+    }
+
+    /// A response returned by `fetch`.
     pub(crate) fn fetched(response: dgate_core::Response, url: String, redirected: bool) -> Self {
-        let (parts, body) = response.into_parts();
+        let (mut parts, body) = response.into_parts();
+        let body = Cursor::fetched(body).filter(|_| !is_bodiless(parts.status.as_u16()));
+        let coding = Coding::mark(&mut parts.headers);
+        if body.is_some() && coding.is_some() {
+            // The headers describe the body as the module reads it. `message` restores them for a client.
+            parts.headers.remove(CONTENT_ENCODING);
+            parts.headers.remove(CONTENT_LENGTH);
+        }
         Self {
             status: parts.status.as_u16(),
             reason: None,
             headers: HeadersCell::Map(parts.headers),
-            body: BodyCell::fetched(body),
+            body: BodyCell::arrived(body, coding),
             kind: Kind::Fetched { url, redirected },
         }
     }
 
-    /// Lets the signal of its `fetch` end the reading of its body.
+    /// Sets the signal of the `fetch`, which ends the reading of the body.
     pub(crate) fn heed(&mut self, signal: Value<'js>) {
         self.body.heed(signal);
     }
 
-    /// Gives the gateway's response back to Rust.
+    /// Returns the gateway's response to Rust.
     pub(crate) fn give_back(
         &mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
+        asked: &Asked,
         keep: bool,
     ) -> Result<(StatusCode, HeaderMap, Body)> {
         let status = self.checked_status(ctx)?;
-        let body = self.body.take(ctx)?.into_body(ctx, vm)?;
-        Ok((status, self.headers.take_framed(keep), body))
+        let mut headers = self.headers.take_framed(keep);
+        // The hook may have changed the status to one without a body, or the reverse.
+        let (bodiless, absent) = (is_bodiless(self.status), self.body.is_null());
+        let describes = absent && (self.status == 304 || asked.head && !bodiless);
+        if !describes
+            && (bodiless
+                || absent
+                    && headers
+                        .get(CONTENT_LENGTH)
+                        .is_some_and(|length| length != "0"))
+        {
+            headers.remove(CONTENT_LENGTH);
+        }
+        let body = match bodiless {
+            true => Body::empty(),
+            false => self.body.take(ctx)?.into_body(ctx, vm)?,
+        };
+        Ok((status, headers, body))
     }
 
-    /// The response as Rust sends it.
+    /// Converts the response for Rust.
     pub(crate) fn send(
         &mut self,
         ctx: &Ctx<'js>,
         vm: &Vm<'js>,
+        asked: &Asked,
         keep: bool,
     ) -> Result<dgate_core::Response> {
         if matches!(self.kind, Kind::Error) {
@@ -101,11 +139,8 @@ impl<'js> Response<'js> {
         }
         let status = self.checked_status(ctx)?;
         let keep = keep || self.body.is_made_later();
-        let mut response = dgate_core::Response::new(self.body.take(ctx)?.into_body(ctx, vm)?);
-        *response.status_mut() = status;
-        *response.headers_mut() = self.headers.take(keep);
-        unframe(response.headers_mut());
-        Ok(response)
+        let body = self.body.take(ctx)?;
+        message::response(ctx, vm, asked, status, self.headers.take(keep), body)
     }
 
     fn checked_status(&self, ctx: &Ctx<'js>) -> Result<StatusCode> {
@@ -121,6 +156,26 @@ impl<'js> Response<'js> {
             body,
             kind: Kind::Made,
         }
+    }
+
+    /// Sets the body of a new response. A module that changes every response also gets those with a status that has no
+    /// body. They stay without one.
+    fn set_body(
+        &mut self,
+        ctx: &Ctx<'js>,
+        body: BodyCell<'js>,
+        kind: Option<HeaderValue>,
+    ) -> Result<()> {
+        if !is_bodiless(self.status) {
+            self.body = body;
+            if let Some(kind) = kind {
+                self.headers.default(CONTENT_TYPE, kind);
+            }
+        } else if !body.is_empty() && !Received::has_status(&*vm(ctx)?, self.status) {
+            let message = format!("a response with status {} has no body", self.status);
+            return Err(Exception::throw_type(ctx, &message));
+        }
+        Ok(())
     }
 
     /// Reads a `ResponseInit`.
@@ -165,7 +220,8 @@ impl<'js> Response<'js> {
 
 fn status<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<u16> {
     let number = Coerced::<f64>::from_js(ctx, value.clone())?.0.trunc();
-    if (200.0..=599.0).contains(&number) {
+    if (200.0..=599.0).contains(&number) || number == 101.0 && Received::has_status(&*vm(ctx)?, 101)
+    {
         return Ok(number as u16);
     }
     Err(Exception::throw_range(ctx, "the status must be 200–599"))
@@ -187,17 +243,8 @@ impl<'js> Response<'js> {
             && !body.is_null()
             && !body.is_undefined()
         {
-            if matches!(response.status, 101 | 204 | 205 | 304) {
-                return Err(Exception::throw_type(
-                    &ctx,
-                    &format!("a response with status {} has no body", response.status),
-                ));
-            }
             let (body, kind) = BodyCell::init(&ctx, body)?;
-            response.body = body;
-            if let Some(kind) = kind {
-                response.headers.default(CONTENT_TYPE, kind);
-            }
+            response.set_body(&ctx, body, kind)?;
         }
         Ok(response)
     }
@@ -214,16 +261,12 @@ impl<'js> Response<'js> {
         };
         let mut response = Self::made(200, HeaderMap::new(), BodyCell::default());
         response.init(&ctx, &init)?;
-        if matches!(response.status, 101 | 204 | 205 | 304) {
-            return Err(Exception::throw_type(
-                &ctx,
-                &format!("a response with status {} has no body", response.status),
-            ));
-        }
-        response.body = BodyCell::bytes(Bytes::from(json));
-        response
-            .headers
-            .default(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let body = BodyCell::bytes(&ctx, Bytes::from(json))?;
+        response.set_body(
+            &ctx,
+            body,
+            Some(HeaderValue::from_static("application/json")),
+        )?;
         instance(&*vm(&ctx)?, |known| &known.response, response)
     }
 
@@ -235,9 +278,7 @@ impl<'js> Response<'js> {
         status: Opt<Value<'js>>,
     ) -> Result<Self> {
         let location: String = Url::parse(&url.0)
-            .map_err(|e| {
-                Exception::throw_type(&ctx, &format!("{:?} is no absolute URL: {e}", url.0))
-            })?
+            .map_err(|e| Exception::throw_type(&ctx, &not_absolute(e)))?
             .into();
         let status = match status.0.filter(|s| !s.is_undefined()) {
             Some(status) => Coerced::<f64>::from_js(&ctx, status)?.0,
@@ -254,7 +295,7 @@ impl<'js> Response<'js> {
             })?;
         let mut headers = HeaderMap::new();
         let location = HeaderValue::from_str(&location)
-            .map_err(|_| Exception::throw_type(&ctx, "the URL is no header value"))?;
+            .map_err(|_| Exception::throw_type(&ctx, "the URL is not a valid header value"))?;
         headers.insert(LOCATION, location);
         Ok(Self::made(status, headers, BodyCell::default()))
     }
@@ -274,7 +315,7 @@ impl<'js> Response<'js> {
         self.status
     }
 
-    /// `status = …`: of `ctx.response` only, as is `statusText` of none.
+    /// `status = …`: only for `ctx.response`. `statusText` is read-only for all responses.
     #[qjs(set, rename = "status")]
     pub fn set_status(&mut self, ctx: Ctx<'js>, value: Value<'js>) -> Result<()> {
         if !matches!(self.kind, Kind::Given) {
@@ -378,7 +419,7 @@ impl<'js> Response<'js> {
     #[qjs(rename = "clone")]
     pub fn duplicate(&mut self, ctx: Ctx<'js>) -> Result<Self> {
         let (reason, kind) = match &self.kind {
-            // What the gateway sends is `ctx.response` itself.
+            // A clone of `ctx.response` is a normal response.
             Kind::Given => (Some(self.status_text()), Kind::Made),
             kind => (self.reason.clone(), kind.clone()),
         };
@@ -394,15 +435,16 @@ impl<'js> Response<'js> {
     }
 }
 
-/// A JavaScript value that a request handler returned, as a response (`docs/modules.md`).
+/// Converts the result of a request handler into a response (`docs/modules.md`).
 pub(crate) fn of_value<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
     value: Value<'js>,
+    asked: &Asked,
     keep: bool,
 ) -> Result<dgate_core::Response> {
     if let Some(response) = value.as_object().and_then(Class::<Response>::from_object) {
-        return response.borrow_mut().send(ctx, vm, keep);
+        return response.borrow_mut().send(ctx, vm, asked, keep);
     }
     let (kind, body) = if let Some(string) = value.as_string() {
         ("text/plain;charset=UTF-8", super::text(ctx, string)?.into())
@@ -426,7 +468,7 @@ pub(crate) fn of_value<'js>(
     Ok(response)
 }
 
-/// The response in a value, if it is one.
+/// The value as a response, if it is one.
 pub(crate) fn class_of<'js>(value: &Value<'js>) -> Option<Class<'js, Response<'js>>> {
     value
         .as_object()

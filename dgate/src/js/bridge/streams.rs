@@ -1,34 +1,42 @@
-//! The glue between bodies and `ReadableStream`: one of the gateway read by JavaScript, and one of JavaScript sent by
-//! the gateway.
+//! Connects bodies with `ReadableStream`: JavaScript reads a gateway body, or the gateway sends a JavaScript stream.
 
-use super::body::{Shared, failed};
+use super::body::{GONE, Shared};
+use super::budget::Budget;
 use super::channel::Channel;
+use super::tape::{Cursor, Origin, Side};
+use super::whole::failed;
 use crate::js::call::Call;
 use crate::js::operation::Outcome;
 use crate::js::raw;
 use crate::js::vm::{Vm, vm};
 use bytes::Bytes;
-use dgate_core::{Error, ErrorKind};
+use dgate_core::layer::body_limit::apply_named;
+use dgate_core::{Body, Error, ErrorKind, Request};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use rquickjs::class::Trace;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// The native body under a `ReadableStream`. Once something was read of it the rest is nobody else's.
+/// The native body of a `ReadableStream`.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct StreamSource<'js> {
     #[qjs(skip_trace)]
     pub(super) whole: Shared,
+    /// The decoded body between two reads.
     #[qjs(skip_trace)]
-    pub(super) rest: Shared,
-    /// Of the `fetch` that brought the body.
+    pub(super) rest: Arc<Mutex<Option<Body>>>,
+    #[qjs(skip_trace)]
+    pub(super) origin: Origin,
+    /// The signal of the `fetch` that returned the body.
     pub(super) signal: Option<Value<'js>>,
 }
 
-/// Reads for the invocation that runs. A signal ends the reading, and rejects it with its reason.
+/// Starts a read for the current invocation. An abort of the signal ends it and rejects the promise with the signal's
+/// reason.
 pub(super) fn reading<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
@@ -47,21 +55,47 @@ pub(super) fn reading<'js>(
     Ok(promise)
 }
 
+/// The decoded body. The route's `max_body` applies to a compressed upload again, because the router has counted only
+/// the bytes that arrive.
+fn decoded(cursor: Cursor, call: &Call) -> std::result::Result<Body, Error> {
+    let upload = matches!(cursor.side(), Side::Request | Side::Handled);
+    let limit = call.exchange().route().and_then(|route| route.max_body);
+    let Some(limit) = limit.filter(|_| upload && cursor.coding().is_some()) else {
+        return Ok(cursor.read());
+    };
+    let mut request = Request::new(cursor.read());
+    apply_named(&mut request, limit, "`max_body` of the route")?;
+    Ok(request.into_body())
+}
+
 #[rquickjs::methods]
 impl<'js> StreamSource<'js> {
-    /// The next chunk as a promise: a `Uint8Array`, or null at the end.
+    /// Returns a promise for the next chunk: a `Uint8Array`, or null at the end.
     pub fn pull(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "reading a body")?;
+        // A first chunk that is there at once may be the module's own text, which must not restart its limits.
+        let mut streams = self.rest.lock().is_some();
         let body = self.rest.lock().take();
-        let body = body.or_else(|| self.whole.lock().take());
+        let mut body = match body {
+            Some(body) => body,
+            None => {
+                let cursor = self.whole.lock().take().or_else(|| self.origin.rewind());
+                let cursor = cursor.ok_or_else(|| Exception::throw_type(&ctx, GONE))?;
+                cursor.count(&Budget::of(&ctx, &vm));
+                decoded(cursor, &call)
+                    .map_err(|error| Exception::throw_type(&ctx, error.detail()))?
+            }
+        };
         let (rest, owner) = (self.rest.clone(), call.clone());
         let work = async move {
-            let Some(mut body) = body else {
-                return Outcome::Null;
-            };
             loop {
-                let frame = match body.frame().await {
+                let frame = poll_fn(|cx| {
+                    let polled = std::pin::pin!(body.frame()).poll(cx);
+                    streams |= polled.is_pending();
+                    polled
+                });
+                let frame = match frame.await {
                     None => return Outcome::Null,
                     Some(Ok(frame)) => frame,
                     Some(Err(error)) => {
@@ -74,6 +108,9 @@ impl<'js> StreamSource<'js> {
                 if let Ok(data) = frame.into_data()
                     && !data.is_empty()
                 {
+                    if streams {
+                        owner.chunk_passed();
+                    }
                     *rest.lock() = Some(body);
                     return Outcome::Bytes(data);
                 }
@@ -82,14 +119,14 @@ impl<'js> StreamSource<'js> {
         reading(&ctx, &vm, &call, self.signal.as_ref(), work)
     }
 
-    /// Drops what is left.
+    /// Drops the rest.
     pub fn cancel(&self) {
         self.whole.lock().take();
         self.rest.lock().take();
     }
 }
 
-/// Where a stream of JavaScript is sent.
+/// The receiver of a JavaScript stream.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub struct Sink {
@@ -99,27 +136,40 @@ pub struct Sink {
 
 #[rquickjs::methods]
 impl Sink {
-    /// Sends a chunk and tells whether somebody still wants more: at once where there is room, else as a promise.
+    /// Sends a chunk. Returns whether the receiver wants more: directly if there is room, otherwise as a promise.
     pub fn push<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<Value<'js>> {
         let Some(bytes) = raw::copy_bytes(&chunk) else {
             return Err(Exception::throw_type(
                 &ctx,
-                "a stream that is a body must give Uint8Arrays",
+                "the chunks of a body stream must be Uint8Arrays",
             ));
         };
+        let vm = vm(&ctx)?;
+        let counts = !bytes.is_empty();
         let (channel, mut chunk) = (self.channel.clone(), Some(Bytes::from(bytes)));
         let mut now = Context::from_waker(Waker::noop());
         if let Poll::Ready(wanted) = channel.poll_send(&mut now, &mut chunk) {
-            return Ok(Value::new_bool(ctx, wanted));
+            if wanted
+                && counts
+                && let Some(call) = &*vm.current.borrow()
+            {
+                call.chunk_passed();
+            }
+            return Ok(Value::new_bool(ctx.clone(), wanted));
         }
-        let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "sending a stream")?;
-        let work =
-            async move { Outcome::Bool(poll_fn(|cx| channel.poll_send(cx, &mut chunk)).await) };
+        let owner = call.clone();
+        let work = async move {
+            let wanted = poll_fn(|cx| channel.poll_send(cx, &mut chunk)).await;
+            if wanted && counts {
+                owner.chunk_passed();
+            }
+            Outcome::Bool(wanted)
+        };
         Ok(vm.start(&ctx, &call, work)?.1.into_value())
     }
 
-    /// A promise that is settled when the stream is over: with true when the receiver left before its end.
+    /// Returns a promise that is settled when the stream is over, with true if the receiver was dropped before the end.
     pub fn left<'js>(&self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
         let vm = vm(&ctx)?;
         let call = vm.call(&ctx, "sending a stream")?;
@@ -133,7 +183,7 @@ impl Sink {
         self.channel.end(Ok(()));
     }
 
-    /// Breaks the body off: the other side sees that it is not whole.
+    /// Ends the body with an error, so that the receiver knows that it is incomplete.
     pub fn abort(&self, reason: String) {
         let error = Error::new(ErrorKind::Module).with_cause(reason);
         self.channel.end(Err(error));
@@ -141,7 +191,7 @@ impl Sink {
 }
 
 pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
-    // Their prototypes must be there before an instance is; nobody can reach the constructors.
+    // The prototypes must exist before the first instance. Modules cannot access these constructors.
     let hidden = Object::new(ctx.clone())?;
     Class::<StreamSource>::define(&hidden)?;
     Class::<Sink>::define(&hidden)

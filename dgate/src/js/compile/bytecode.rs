@@ -1,4 +1,4 @@
-//! From transpiled modules to bytecode, in a scratch runtime; what the engine refuses becomes a fault with its place.
+//! Compiles transpiled modules to bytecode in a temporary runtime. Errors of the engine become faults with a position.
 
 use super::{Fault, Prepared, key};
 use crate::js::lib;
@@ -12,7 +12,7 @@ use rquickjs::{CaughtError, Context, Ctx, Runtime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Compiles the members in a scratch runtime.
+/// Compiles the members of a group in a temporary runtime.
 pub(super) fn bytecode(
     members: &[Arc<Prepared>],
     maps: &Maps,
@@ -27,6 +27,9 @@ pub(super) fn bytecode(
             detail,
         }]
     };
+    if !raw::process_has_room(0) {
+        return Err(broken("the gateway is out of memory".to_owned()));
+    }
     let runtime = Runtime::new().map_err(|e| broken(e.to_string()))?;
     runtime.set_max_stack_size(1024 * 1024);
     let done = Arc::new(Mutex::new(BTreeMap::new()));
@@ -108,7 +111,7 @@ impl Loader for Scratch {
     }
 }
 
-/// A failure of the engine as a fault of the module where it happened.
+/// Converts an error of the engine into a fault of the module in which it occurred.
 fn placed(members: &[Arc<Prepared>], maps: &Maps, thrown: &Thrown) -> Fault {
     let stack = maps.stack(&thrown.stack);
     let text = match thrown.name.as_str() {
@@ -146,7 +149,7 @@ pub(super) fn loading_failed(members: &[Arc<Prepared>], maps: &Maps, failure: &F
     match failure {
         Failure::Thrown(thrown) => placed(members, maps, thrown),
         Failure::Limit(limit) => plain(format!(
-            "the module reached the limit `{}` while it was loaded",
+            "the module exceeded the limit `{}` while loading",
             limit.as_str()
         )),
         Failure::Broken(what) => plain(format!("the module could not be loaded: {what}")),

@@ -1,4 +1,5 @@
-//! What modules import and export, checked over a namespace: the engine would say it only when one is linked.
+//! Checks the imports and exports of the modules in a namespace. The engine would report errors only when it links a
+//! module.
 
 use super::{Fault, Prepared};
 use crate::js::lib;
@@ -21,14 +22,14 @@ pub(super) fn specifiers(out: &Transpiled) -> impl Iterator<Item = &str> {
 
 type All = BTreeMap<String, Arc<Prepared>>;
 
-/// The module of the namespace that a specifier means.
+/// The module that a specifier refers to.
 fn found<'a>(specifier: &str, all: &'a All) -> Option<&'a Arc<Prepared>> {
     let exists = |key: &str| key.strip_prefix("./").is_some_and(|n| all.contains_key(n));
     let key = sibling(specifier, exists)?;
     all.get(key.strip_prefix("./")?)
 }
 
-/// Imports of what is not there.
+/// Reports imports that do not exist.
 pub(super) fn check_imports(one: &Prepared, all: &All, faults: &mut Vec<Fault>) {
     for import in &one.out.imports {
         let specifier = import.specifier.as_str();
@@ -101,12 +102,12 @@ fn not_found(specifier: &str, all: &All) -> String {
             "`dgate/test` is for tests: files *.test.ts that `dgate module test` runs".to_owned()
         }
         None => format!(
-            "`{specifier}` cannot be imported: there are `./name` for modules of the namespace, and dgate, dgate/cache, dgate/crypto, dgate/secrets, dgate/state"
+            "unknown import `{specifier}`: use `./name` for modules of the namespace, or dgate, dgate/cache, dgate/crypto, dgate/secrets or dgate/state"
         ),
     }
 }
 
-/// What a module exports, with what `export *` adds.
+/// The exports of a module, including those of `export *`.
 fn exported_names(one: &Prepared, all: &All, seen: &mut BTreeSet<String>) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = one.out.exports.iter().map(|e| e.name.clone()).collect();
     if !seen.insert(one.module.name.clone()) {
@@ -123,7 +124,7 @@ fn exported_names(one: &Prepared, all: &All, seen: &mut BTreeSet<String>) -> BTr
     names
 }
 
-/// Modules that are connected by imports, static or dynamic.
+/// Groups of modules that are connected by static or dynamic imports.
 pub(super) fn groups(all: &All) -> Vec<Vec<String>> {
     let mut of: HashMap<&str, &str> = all.keys().map(|n| (n.as_str(), n.as_str())).collect();
     fn root<'a>(of: &HashMap<&'a str, &'a str>, mut name: &'a str) -> &'a str {
@@ -150,7 +151,7 @@ pub(super) fn groups(all: &All) -> Vec<Vec<String>> {
     groups.into_values().collect()
 }
 
-/// Exports that look like hooks and are none.
+/// Reports exports that look like misspelt hooks.
 pub(super) fn misspelt(one: &Prepared, warnings: &mut Vec<Fault>) {
     let mut check = |name: &str, position: dgate_typescript::Position| {
         if HOOKS.iter().any(|names| names.contains(&name)) {
@@ -173,7 +174,7 @@ pub(super) fn misspelt(one: &Prepared, warnings: &mut Vec<Fault>) {
             warnings.push(Fault {
                 module: one.module.name.clone(),
                 position: Some((position.line, position.column)),
-                detail: format!("the export `{name}` is no hook: did you mean `{hook}`?"),
+                detail: format!("the export `{name}` is not a hook: did you mean `{hook}`?"),
             });
         }
     };

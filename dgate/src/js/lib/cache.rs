@@ -1,22 +1,27 @@
-//! `dgate/cache`: values of a namespace in the memory of this node, bounded.
+//! `dgate/cache`: a size-limited cache per namespace in the memory of this node.
 
 use crate::js::vm::vm;
 use dgate_core::units;
 use moka::Expiry;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{Coerced, Ctx, Exception, FromJs, Object, Result, Value};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// Bytes of keys and values of one namespace.
+/// Maximum size of the keys and values of a namespace.
 const CAPACITY: u64 = 32 * 1024 * 1024;
 
-/// The largest value.
+/// Maximum size of a value.
 const LARGEST: usize = 1024 * 1024;
 
-/// The values of one namespace: the most used ones stay.
+/// The values of a namespace. The most used ones stay.
 #[derive(Clone)]
-pub(crate) struct Cache(moka::sync::Cache<Arc<str>, (Arc<str>, Option<Duration>)>);
+pub(crate) struct Cache(Arc<Values>);
+
+/// A weak reference to a cache.
+pub(crate) struct WeakCache(Weak<Values>);
+
+type Values = moka::sync::Cache<Arc<str>, (Arc<str>, Option<Duration>)>;
 
 struct Ends;
 
@@ -49,7 +54,17 @@ impl Cache {
             .max_capacity(CAPACITY)
             .weigher(weigh)
             .expire_after(Ends);
-        Self(cache.build())
+        Self(Arc::new(cache.build()))
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakCache {
+        WeakCache(Arc::downgrade(&self.0))
+    }
+}
+
+impl WeakCache {
+    pub(crate) fn upgrade(&self) -> Option<Cache> {
+        self.0.upgrade().map(Cache)
     }
 }
 
@@ -71,7 +86,7 @@ fn set<'js>(ctx: Ctx<'js>, key: String, json: String, ttl: Opt<Value<'js>>) -> R
     if json.len() > LARGEST || key.len() > 1024 {
         return Err(Exception::throw_range(
             &ctx,
-            "dgate/cache takes values up to 1 MiB under keys up to 1 KiB",
+            "dgate/cache accepts values up to 1 MiB and keys up to 1 KiB",
         ));
     }
     let ttl = duration(&ctx, ttl.0)?;
@@ -84,7 +99,7 @@ fn delete(ctx: Ctx<'_>, key: String) -> Result<()> {
     Ok(())
 }
 
-/// A duration as in resources, such as `300ms`; absent is none.
+/// A duration as in resources, such as `300ms`. `None` if absent.
 pub(super) fn duration<'js>(ctx: &Ctx<'js>, value: Option<Value<'js>>) -> Result<Option<Duration>> {
     let Some(value) = value.filter(|v| !v.is_undefined() && !v.is_null()) else {
         return Ok(None);

@@ -53,7 +53,7 @@ function hashIndex(algorithm) {
   const name = identifier(algorithm);
   let index = HASHES.indexOf(name);
   if (index < 0) index = HASHES.indexOf(name.toUpperCase());
-  if (index < 0) fail("NotSupportedError", `unknown hash ${name}, there are ${HASHES.join(", ")}`);
+  if (index < 0) fail("NotSupportedError", `unknown hash ${name}: use ${HASHES.join(", ")}`);
   return index;
 }
 
@@ -62,7 +62,7 @@ function parameter(by, params) {
   if (by !== "curve") return 0;
   const curve = String(required(params, "namedCurve"));
   const index = CURVES.indexOf(curve);
-  if (index < 0) fail("NotSupportedError", `unknown curve ${curve}, there are ${CURVES.join(", ")}`);
+  if (index < 0) fail("NotSupportedError", `unknown curve ${curve}: use ${CURVES.join(", ")}`);
   return index;
 }
 
@@ -131,7 +131,7 @@ class CryptoKey {
 function keyOf(material, of, index, extractable, bits) {
   const [type, length, publicExponent] = c.describe(material);
   bits &= type === "public" ? of.open : of.own;
-  if (type !== "public" && !bits) fail("SyntaxError", `a ${type} key is of use only with usages`);
+  if (type !== "public" && !bits) fail("SyntaxError", `a ${type} key needs at least one usage`);
   const algorithm = { name: of.name };
   if (of.kty === "RSA") Object.assign(algorithm, { modulusLength: length, publicExponent });
   if (of.by === "hash") algorithm.hash = { name: HASHES[index] };
@@ -181,26 +181,26 @@ function importKey(format, data, algorithm, extractable, bits) {
 function lengthOf(of, index, params) {
   if (of.name === "AES-GCM") {
     const length = integer(required(params, "length"), 0xffff, "length");
-    return [128, 192, 256].includes(length) ? length : fail("OperationError", "an AES key has 128, 192 or 256 bits");
+    return [128, 192, 256].includes(length) ? length : fail("OperationError", "an AES key must have 128, 192 or 256 bits");
   }
   if (of.name !== "HMAC") fail("NotSupportedError", `keys of ${of.name} have no length`);
   if (params.length === undefined) return index < 2 ? 512 : 1024;
   const length = integer(params.length, 0xffffffff, "length");
-  return length > 0 && length % 8 === 0 ? length : fail("OperationError", "an HMAC key has whole bytes, and at least one");
+  return length > 0 && length % 8 === 0 ? length : fail("OperationError", "the length of an HMAC key must be a positive multiple of 8 bits");
 }
 
 function rsaLength(params) {
   const length = integer(required(params, "modulusLength"), 0xffffffff, "modulusLength");
   const exponent = required(params, "publicExponent");
   if (!(exponent instanceof Uint8Array)) throw new TypeError("publicExponent is expected as a Uint8Array");
-  if (exponent.reduce((sum, byte) => sum * 256 + byte, 0) !== 65537) fail("NotSupportedError", "the public exponent of a new key is 65537");
+  if (exponent.reduce((sum, byte) => sum * 256 + byte, 0) !== 65537) fail("NotSupportedError", "the public exponent of a new key must be 65537");
   return length;
 }
 
 function aesGcm(params) {
   const { iv = required(params, "iv"), additionalData = new Uint8Array(), tagLength = 128 } = params;
-  if (![32, 64, 96, 104, 112, 120, 128].includes(tagLength)) fail("OperationError", "tagLength is not one of AES-GCM");
-  if (tagLength !== 128) fail("NotSupportedError", "a tagLength of 128 bits is expected");
+  if (![32, 64, 96, 104, 112, 120, 128].includes(tagLength)) fail("OperationError", "invalid tagLength for AES-GCM");
+  if (tagLength !== 128) fail("NotSupportedError", "tagLength must be 128");
   return [iv, additionalData];
 }
 
@@ -210,7 +210,7 @@ function derive(algorithm, key, length, usage) {
   const salt = required(algorithm, "salt");
   const last = of.name === "HKDF" ? required(algorithm, "info") : integer(required(algorithm, "iterations"), 0xffffffff, "iterations");
   const material = inside.material(key, of.name, usage);
-  if (length === null || length === undefined || length % 8) fail("OperationError", "a length of whole bytes is expected");
+  if (length === null || length === undefined || length % 8) fail("OperationError", "the length must be a multiple of 8 bits");
   const bytes = integer(length, 0xffffffff, "length") / 8;
   return of.name === "HKDF" ? c.hkdf(material, hash, salt, last, bytes) : c.pbkdf2(material, hash, salt, last, bytes);
 }
@@ -271,7 +271,7 @@ class SubtleCrypto {
     const index = parameter(of.by, algorithm);
     const length = of.kty === "RSA" ? rsaLength(algorithm) : of.pair ? 0 : lengthOf(of, index, algorithm);
     allow(bits, of.own | of.open);
-    if (!(bits & of.own)) fail("SyntaxError", "a key is of use only with usages");
+    if (!(bits & of.own)) fail("SyntaxError", "a key needs at least one usage");
     const [first, second] = c.generateKey(of.name, index, length).map((made) => keyOf(made, of, index, Boolean(extractable), bits));
     return second ? { publicKey: first, privateKey: second } : first;
   }
@@ -287,8 +287,8 @@ class SubtleCrypto {
     return importKey("raw", derive(algorithm, baseKey, length, DERIVE_KEY), derivedKeyType, Boolean(extractable), bits);
   }
 
-  async wrapKey() { fail("NotSupportedError", "wrapKey is not there: use exportKey and encrypt"); }
-  async unwrapKey() { fail("NotSupportedError", "unwrapKey is not there: use decrypt and importKey"); }
+  async wrapKey() { fail("NotSupportedError", "wrapKey is not supported: use exportKey and encrypt"); }
+  async unwrapKey() { fail("NotSupportedError", "unwrapKey is not supported: use decrypt and importKey"); }
 }
 
 const typeOf = Object.getOwnPropertyDescriptor(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag).get;
@@ -301,7 +301,7 @@ class Crypto {
 
   getRandomValues(array) {
     if (!ArrayBuffer.isView(array)) throw new TypeError("a typed array is expected");
-    if (!/Int/i.test(typeOf.call(array) ?? "")) fail("TypeMismatchError", "a typed array of whole numbers is expected");
+    if (!/Int/i.test(typeOf.call(array) ?? "")) fail("TypeMismatchError", "a typed array of integers is expected");
     const { byteLength } = array;
     if (byteLength > 65536) fail("QuotaExceededError", `at most 65536 bytes are filled at once, not ${byteLength}`);
     new Uint8Array(array.buffer, array.byteOffset, byteLength).set(c.randomBytes(byteLength));

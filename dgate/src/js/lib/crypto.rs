@@ -1,12 +1,12 @@
 //! Cryptography for modules on aws-lc-rs: the native half of `crypto` (`crypto.js`, the module `dgate:webcrypto`)
 //! and of the module `dgate/crypto` (`dgate_crypto.js`).
 //!
-//! `crypto.js` follows the W3C text: names, parameters, usages and formats. What is here takes a key that was
-//! parsed at its import, and bytes, and does one operation by one call. Key material never becomes a JavaScript
-//! value, except where it is exported.
+//! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
+//! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
 //!
-//! The work is done at once, in the engine. Most of it takes microseconds; what does not has a bound: RSA keys are
-//! made of at most 4096 bits (seconds, out of the budget of the invocation), and PBKDF2 takes 600 000 iterations.
+//! Operations run synchronously in the engine. Most of them take microseconds. The others have a limit: RSA keys have
+//! at most 4096 bits (creating one takes seconds of the invocation's CPU time), and PBKDF2 has at most 600 000
+//! iterations.
 
 mod algorithm;
 #[cfg(test)]
@@ -32,10 +32,10 @@ use rquickjs::{
     Result, TypedArray, Value,
 };
 
-/// Bytes that one call of `randomBytes` gives at most.
+/// Maximum number of bytes per call of `randomBytes`.
 const MAX_RANDOM: usize = 16 * 64 * 1024;
 
-/// A key in the hands of `crypto.js`, which never shows it to a module.
+/// A key for `crypto.js`, which never exposes it to modules.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class(rename = "KeyMaterial")]
 pub(crate) struct Material {
@@ -43,7 +43,7 @@ pub(crate) struct Material {
     key: Key,
 }
 
-/// Bytes of a buffer, or of a view of one, copied out of the engine.
+/// The bytes of a buffer or view, copied out of the engine.
 struct Bytes(Vec<u8>);
 
 impl<'js> FromJs<'js> for Bytes {
@@ -54,10 +54,10 @@ impl<'js> FromJs<'js> for Bytes {
     }
 }
 
-/// Puts the functions of `crypto.js` and `dgate_crypto.js` at `native.crypto`.
+/// Installs the functions for `crypto.js` and `dgate_crypto.js` in `native.crypto`.
 ///
 /// # Errors
-/// Those of the engine, out of memory.
+/// The engine is out of memory.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     let crypto = Object::new(ctx.clone())?;
     macro_rules! set {
@@ -104,7 +104,7 @@ fn random_bytes<'js>(ctx: Ctx<'js>, count: Value<'js>) -> Result<TypedArray<'js,
     raw::bytes_array(&ctx, &bytes)
 }
 
-/// A UUID of version 4, RFC 9562.
+/// A UUID of version 4 (RFC 9562).
 fn random_uuid(ctx: Ctx<'_>) -> Result<String> {
     let mut bytes = [0; 16];
     random(&ctx, &mut bytes)?;
@@ -117,7 +117,7 @@ fn random_uuid(ctx: Ctx<'_>) -> Result<String> {
     Ok(uuid)
 }
 
-/// A whole number from 0 up to but not including the limit, which is at most 2⁴⁸; each is as likely.
+/// A random integer from 0 up to, but not including, the limit, which is at most 2⁴⁸. The distribution is uniform.
 fn random_below(ctx: Ctx<'_>, limit: f64) -> Result<f64> {
     let limit = (limit as u64).clamp(1, 1 << 48);
     let fair = u64::MAX - u64::MAX % limit;
@@ -135,7 +135,7 @@ fn timing_safe_equal(ctx: Ctx<'_>, a: Bytes, b: Bytes) -> Result<bool> {
     if a.0.len() != b.0.len() {
         return Err(Exception::throw_range(
             &ctx,
-            "inputs of one length are expected",
+            "the inputs must have the same length",
         ));
     }
     Ok(constant_time::verify_slices_are_equal(&a.0, &b.0).is_ok())
@@ -164,7 +164,7 @@ fn import_key<'js>(
     material(&ctx, key.map_err(|fail| fail.throw(&ctx))?)
 }
 
-/// An `ArrayBuffer`, or the members of a JWK; `null` when the key does not have the format.
+/// Returns an `ArrayBuffer` or the members of a JWK. `null` if the key does not support the format.
 fn export_key<'js>(ctx: Ctx<'js>, key: Class<'js, Material>, format: String) -> Result<Value<'js>> {
     let key = key.try_borrow()?;
     if format != "jwk" {
@@ -181,7 +181,7 @@ fn export_key<'js>(ctx: Ctx<'js>, key: Class<'js, Material>, format: String) -> 
     Ok(object.into_value())
 }
 
-/// One secret key, or a public and a private one.
+/// Creates a secret key, or a public and a private key.
 fn generate_key<'js>(
     ctx: Ctx<'js>,
     algorithm: String,
@@ -199,7 +199,7 @@ fn generate_key<'js>(
     Ok(keys)
 }
 
-/// The kind of a key, its bits, and its public exponent.
+/// Returns the type of a key, its size in bits and its public exponent.
 fn describe<'js>(ctx: Ctx<'js>, key: Class<'js, Material>) -> Result<Array<'js>> {
     let key = key.try_borrow()?;
     let parts = Array::new(ctx.clone())?;
@@ -241,7 +241,7 @@ fn seal<'js>(
 ) -> Result<ArrayBuffer<'js>> {
     let sealed = match &key.try_borrow()?.key {
         Key::Aes(key) => key.seal(&iv.0, &aad.0, text.0),
-        _ => Err(Fail::Operation("this key does not encrypt")),
+        _ => Err(Fail::Operation("this key cannot encrypt")),
     };
     raw::buffer(&ctx, &sealed.map_err(|fail| fail.throw(&ctx))?)
 }
@@ -255,7 +255,7 @@ fn open<'js>(
 ) -> Result<ArrayBuffer<'js>> {
     let opened = match &key.try_borrow()?.key {
         Key::Aes(key) => key.open(&iv.0, &aad.0, text.0),
-        _ => Err(Fail::Operation("this key does not decrypt")),
+        _ => Err(Fail::Operation("this key cannot decrypt")),
     };
     raw::buffer(&ctx, &opened.map_err(|fail| fail.throw(&ctx))?)
 }
@@ -291,7 +291,7 @@ fn pbkdf2<'js>(
 fn base(key: &Key) -> std::result::Result<&secret::Secret, Fail> {
     match key {
         Key::Base(secret) => Ok(secret),
-        _ => Err(Fail::Operation("nothing is derived from this key")),
+        _ => Err(Fail::Operation("this key cannot derive bits")),
     }
 }
 

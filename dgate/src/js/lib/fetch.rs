@@ -1,17 +1,20 @@
-//! `fetch`: through the gateway's own client, with its pools, TLS, limits and forwarding rules.
+//! `fetch` uses the gateway's own client, with its connection pools, TLS, limits and forwarding rules.
 //!
-//! A target without a permission is marked as public: the client connects to public addresses only, checked
-//! after the name was looked up, for the first request and for every redirect.
+//! If a module has no permission for a target, the client connects only to public addresses. It checks them after the
+//! name was resolved, for the first request and for every redirect.
 
-use super::decoding::{decoded, narrow};
+use crate::js::bridge::coding::narrow;
 use crate::js::bridge::instance;
+use crate::js::bridge::message::{self, Received};
 use crate::js::bridge::request::{Outgoing, Redirect, Request};
 use crate::js::bridge::response::Response;
+use crate::js::bridge::validators::restore_if_match;
 use crate::js::call::Call;
 use crate::js::module::Meta;
 use crate::js::operation::{Fail, Outcome, rejected};
 use crate::js::vm::{Vm, vm};
 use bytes::Bytes;
+use dgate_core::exchange::WeakExchange;
 use dgate_core::{Body, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
@@ -20,10 +23,10 @@ use rquickjs::{Class, Ctx, Function, Object, Promise, Result, Value};
 use std::sync::Arc;
 use url::Url;
 
-/// The most redirects that are followed, as in the Fetch text.
+/// Maximum number of redirects, as in the Fetch standard.
 const REDIRECTS: usize = 20;
 
-/// What came back.
+/// The response to a `fetch`.
 pub(crate) struct Answer {
     response: dgate_core::Response,
     url: String,
@@ -31,7 +34,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// One of a gateway that a test made.
+    /// A response from a gateway that a test has created.
     #[cfg(feature = "cli")]
     pub(crate) fn plain(response: dgate_core::Response, url: String) -> Self {
         Self {
@@ -54,7 +57,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     ctx.globals().set("fetch", function)
 }
 
-/// `fetch(input, init)`: a promise of the answer, which tells of wrong arguments too.
+/// `fetch(input, init)`: returns a promise for the response. Invalid arguments reject it too.
 fn fetch<'js>(
     ctx: Ctx<'js>,
     input: Opt<Value<'js>>,
@@ -68,7 +71,7 @@ fn fetch<'js>(
     }
 }
 
-/// Starts one. The request is seen by nobody: only its signal is JavaScript's business.
+/// Starts a `fetch`. JavaScript has no access to the request, except to its signal.
 fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result<Promise<'js>> {
     let Some(signal) = request.signal_if_any() else {
         let (call, work) = work(ctx, vm, &mut request)?;
@@ -87,7 +90,7 @@ fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result
     Ok(answer)
 }
 
-/// Lets the signal of a `fetch` end the reading of what it brought, too.
+/// Lets the signal of a `fetch` also end the reading of the response body.
 fn heed<'js>(response: Class<'js, Response<'js>>, signal: Value<'js>) -> Result<()> {
     response.try_borrow_mut()?.heed(signal);
     Ok(())
@@ -106,6 +109,7 @@ fn work<'js>(
         headers,
         body,
         redirect,
+        upgrade,
     } = request.outgoing(ctx)?;
     let (body, bytes) = body.replayable(ctx, vm)?;
     let work = Work {
@@ -116,20 +120,22 @@ fn work<'js>(
         body: Some(body),
         bytes,
         redirect,
+        upgrade,
     };
     Ok((call, work))
 }
 
-/// One `fetch`.
+/// A running `fetch`.
 struct Work {
     owner: Arc<Call>,
     method: Method,
     url: Url,
     headers: HeaderMap,
     body: Option<Body>,
-    /// The body once more, when it can be sent again.
+    /// A copy of the body, if it can be sent again.
     bytes: Option<Bytes>,
     redirect: Redirect,
+    upgrade: Option<(WeakExchange, HeaderValue)>,
 }
 
 impl Work {
@@ -145,14 +151,15 @@ impl Work {
                 .flatten();
             let location = match (location, self.redirect) {
                 (None, _) | (_, Redirect::Manual) => {
+                    Received::fetched(&self.owner.exchange(), &response);
                     return Outcome::Answer(Box::new(Answer {
-                        response: decoded(response).await,
+                        response,
                         url: self.url.into(),
                         redirected: followed > 0,
                     }));
                 }
                 (Some(_), Redirect::Error) => {
-                    return failed("the answer is a redirect, and `redirect` is `error`");
+                    return failed("the response is a redirect, and `redirect` is `error`");
                 }
                 (Some(location), Redirect::Follow) => location,
             };
@@ -172,7 +179,7 @@ impl Work {
         status: StatusCode,
         location: &HeaderValue,
     ) -> std::result::Result<(), Fail> {
-        let wrong = || Fail::type_error("fetch: the answer redirects to something that is no URL");
+        let wrong = || Fail::type_error("fetch: the redirect has an invalid URL");
         let location = std::str::from_utf8(location.as_bytes()).map_err(|_| wrong())?;
         let url = self.url.join(location).map_err(|_| wrong())?;
         if url.origin() != self.url.origin() {
@@ -217,12 +224,17 @@ impl Work {
 
     async fn send(&mut self) -> std::result::Result<dgate_core::Response, Fail> {
         let path = &self.url[url::Position::BeforePath..url::Position::AfterQuery];
-        let mut request = http::Request::new(self.body.take().unwrap_or_else(Body::empty));
+        let body = self.body.take().unwrap_or_else(Body::empty);
+        let mut headers = self.headers.clone();
+        message::declare_empty(&self.method, &mut headers, &body);
+        narrow(&mut headers);
+        restore_if_match(&mut headers);
+        let mut request = http::Request::new(body);
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = path
             .parse()
-            .map_err(|_| Fail::type_error(format!("fetch: {path} is no request target")))?;
-        *request.headers_mut() = self.headers.clone();
+            .map_err(|_| Fail::type_error("fetch: the URL has no valid path"))?;
+        *request.headers_mut() = headers;
         let defaults = [
             (header::ACCEPT, "*/*"),
             (
@@ -234,7 +246,6 @@ impl Work {
             let entry = request.headers_mut().entry(name);
             entry.or_insert(HeaderValue::from_static(value));
         }
-        narrow(&mut request);
         let target = allowed(&self.url, &self.owner.module)?;
         if let Some(outside) = &self.owner.module.services.outside
             && outside.is_network()
@@ -243,18 +254,26 @@ impl Work {
             return answer.map_err(Fail::type_error);
         }
         let client = &self.owner.module.services.client;
-        client.send_to(target, request).await.map_err(|error| {
+        let upgrade = self.upgrade.clone();
+        let sent = match upgrade.and_then(|(of, protocol)| Some((of.upgrade()?, protocol))) {
+            Some((exchange, protocol)) => {
+                message::upgrade(request.headers_mut(), protocol);
+                client.upgrade_to(target, request, exchange)
+            }
+            None => client.send_to(target, request),
+        };
+        sent.await.map_err(|error| {
             let error = Error::classify(error);
             tracing::debug!(
                 exchange.id = self.owner.exchange().id(), module = &*self.owner.module.name,
-                url = %self.url, %error, "fetch failed"
+                origin = self.origin(), %error, "fetch failed"
             );
             Fail {
                 code: Some(error.code()),
                 ..Fail::type_error(format!(
                     "fetch: {} {}: {}{}",
                     self.method,
-                    &self.url[..url::Position::BeforeQuery],
+                    self.origin(),
                     error
                         .cause_text()
                         .unwrap_or_else(|| error.detail().to_owned()),
@@ -264,11 +283,16 @@ impl Work {
         })
     }
 
-    /// The setting that a connection lacks which was not tried, since the address is not public.
+    /// The origin for error messages. The whole URL may be the secret address of a webhook.
+    fn origin(&self) -> &str {
+        &self.url[..url::Position::BeforePath]
+    }
+
+    /// The missing permission, if the connection was not attempted because the address is not public.
     fn permission(&self, error: &Error) -> String {
         let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
         let mut causes = causes.filter_map(|e| e.downcast_ref::<std::io::Error>());
-        // What the system itself refuses has its number.
+        // Errors of the operating system have an error number.
         let lacks = |e: &std::io::Error| {
             e.kind() == std::io::ErrorKind::PermissionDenied && e.raw_os_error().is_none()
         };
@@ -290,7 +314,7 @@ fn is_redirect(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
-/// The target of a URL, if the module may reach it.
+/// The target of a URL, if the module may access it.
 fn allowed(url: &Url, module: &Meta) -> std::result::Result<Target, Fail> {
     if !matches!(url.scheme(), "http" | "https") {
         return Err(Fail::type_error(format!(
@@ -299,7 +323,7 @@ fn allowed(url: &Url, module: &Meta) -> std::result::Result<Target, Fail> {
         )));
     }
     let origin = &url[..url::Position::BeforePath];
-    // What the parser of URLs has read needs no second one, but for what a target does not take.
+    // A parsed URL needs no second parser, except for parts that a target does not support.
     let plain = url.username().is_empty() && url.password().is_none();
     let root = plain.then(|| Target::root(url.scheme() == "https", url.host_str()?, url.port()));
     let target = match root.flatten() {

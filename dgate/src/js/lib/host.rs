@@ -1,4 +1,4 @@
-//! Native functions of `dgate:runtime` and its siblings: timers, the watch on promises, the log.
+//! Native functions of `dgate:runtime` and related modules: timers, watched promises and the log.
 
 use crate::js::bridge::request::Request;
 use crate::js::call::Timeout;
@@ -8,7 +8,7 @@ use rquickjs::function::{Func, Opt};
 use rquickjs::{Array, CaughtError, Class, Ctx, IntoJs, Object, Promise, Result, Value};
 use std::time::Duration;
 
-/// The longest timer; far above any wall limit.
+/// The longest timer. Far longer than any `wall` limit.
 const LONGEST: f64 = 86_400_000.0;
 
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -35,26 +35,26 @@ pub(super) fn pair<'js>(
     Ok(pair)
 }
 
-/// What a timer does.
+/// Waits for a timer.
 async fn elapse(milliseconds: f64) -> Outcome {
     if milliseconds > 0.0 {
         let wait = Duration::from_secs_f64(milliseconds.min(LONGEST) / 1000.0);
         tokio::time::sleep(wait).await;
         return Outcome::Undefined;
     }
-    // At least one turn of the loop, as timers of 0 have everywhere. No number is none to wait for, too.
+    // Waits for at least one turn of the event loop, as timers of 0 do everywhere. NaN counts as 0.
     tokio::task::yield_now().await;
     Outcome::Turn
 }
 
-/// A promise that is fulfilled later, and rejected when the request ends before.
+/// A promise that is fulfilled after a time, and rejected if the request ends before.
 fn sleep(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
     Ok(vm.start(&ctx, &call, elapse(milliseconds))?.1)
 }
 
-/// The number of a timer, and its promise. An interval gives the number that it has.
+/// Returns the id and the promise of a timer. An interval keeps its first id.
 fn timer(ctx: Ctx<'_>, milliseconds: f64, id: Opt<Option<f64>>) -> Result<Array<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
@@ -62,7 +62,7 @@ fn timer(ctx: Ctx<'_>, milliseconds: f64, id: Opt<Option<f64>>) -> Result<Array<
     pair(&ctx, vm.start_timer(&ctx, &call, id, elapse(milliseconds))?)
 }
 
-/// A promise for `AbortSignal.timeout`: it keeps nothing alive.
+/// A promise for `AbortSignal.timeout`. It does not keep the invocation running.
 fn timeout(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;

@@ -1,11 +1,10 @@
-//! What a module finds: our own JavaScript, compiled once for the process and loaded in every slot, and the
-//! native functions that it stands on.
+//! The built-in JavaScript modules, which are compiled once per process and loaded in every slot, and their native
+//! functions.
 //!
-//! `dgate`, `dgate/state` and their siblings are imported by users; names with a colon only by ours.
+//! User modules can import `dgate`, `dgate/state` and the other names with a slash. Names with a colon are internal.
 
 pub(super) mod cache;
 pub(super) mod crypto;
-mod decoding;
 pub(super) mod fetch;
 mod host;
 mod secrets;
@@ -20,13 +19,13 @@ use rquickjs::{CaughtError, Context, Ctx, Error, Module, Object, Result, Runtime
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-/// The module that brings everything in; it exports what Rust calls.
+/// The module that imports all others. It exports the functions that Rust calls.
 const RUNTIME: &str = "dgate:runtime";
 
-/// What only a test may import; [`super::testing`] brings its natives.
+/// Only tests may import this module. Its native functions are in [`super::testing`].
 pub(super) const TEST: &str = "dgate/test";
 
-/// Name and source of each.
+/// Name and source of each module.
 const SOURCES: &[(&str, &str)] = &[
     (
         "dgate:native",
@@ -44,13 +43,13 @@ const SOURCES: &[(&str, &str)] = &[
     (TEST, include_str!("test.js")),
 ];
 
-/// Every source, ours and those of the subjects that bring several.
+/// All sources, including those that are defined in other files.
 fn sources() -> impl Iterator<Item = (&'static str, &'static str)> {
     let all = SOURCES.iter().chain(&web::MODULES);
     all.copied()
 }
 
-/// Whether users may import a name.
+/// Whether user modules may import a name.
 pub(super) fn is_public(name: &str) -> bool {
     matches!(
         name,
@@ -58,7 +57,7 @@ pub(super) fn is_public(name: &str) -> bool {
     )
 }
 
-/// What the public modules export, for the check of imports before anything runs.
+/// The exports of the public modules, to check imports before anything runs.
 pub(super) fn exports(name: &str) -> &'static [&'static str] {
     match name {
         "dgate" => &["sleep", "retry"],
@@ -88,12 +87,12 @@ pub(super) fn exports(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// Whether we have a module of this name.
+/// Whether there is a built-in module with this name.
 pub(super) fn exists(name: &str) -> bool {
     codes().contains_key(name)
 }
 
-/// The code of one of ours.
+/// The code of a built-in module.
 pub(super) fn code(name: &str) -> Option<&'static Bytecode> {
     codes().get(name)
 }
@@ -107,7 +106,7 @@ pub(super) fn runtime() -> &'static Bytecode {
 
 fn codes() -> &'static HashMap<&'static str, Bytecode> {
     static CODES: OnceLock<HashMap<&'static str, Bytecode>> = OnceLock::new();
-    // Sources of ours that do not compile are found by the first test that makes a slot.
+    // A source that does not compile fails in the first test that creates a slot.
     CODES.get_or_init(|| compile().unwrap_or_else(|error| panic!("our own JavaScript: {error}")))
 }
 
@@ -153,18 +152,18 @@ impl Loader for BySource {
     }
 }
 
-/// The exports of one of ours, which is loaded now.
+/// Loads a built-in module and returns its exports.
 fn load<'js>(ctx: Ctx<'js>, name: String) -> Result<Object<'js>> {
     let code = code(&name).ok_or_else(|| Error::new_loading(&name))?;
     let (module, evaluated) = raw::load(&ctx, code)?.eval()?;
     match evaluated.result::<Value>() {
         Some(result) => result.and_then(|_| module.namespace()),
-        // None of ours waits at its top level.
+        // No built-in module waits at its top level.
         None => Err(Error::new_loading(&name)),
     }
 }
 
-/// Defines native classes, and native functions on `native`.
+/// Defines the native classes, and the native functions on `native`.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("load", Func::from(load))?;
     host::install(ctx, native)?;

@@ -1,7 +1,7 @@
 import native from "dgate:native";
 import "dgate:timers";
 import { later } from "dgate:idl";
-import { isDisturbed, isLocked, onAbort, readAll, streamFrom } from "dgate:web";
+import { abortSignal, isDisturbed, isLocked, newSignal, onAbort, readAll, streamFrom } from "dgate:web";
 
 const { Headers, ReadableStreamDefaultReader, Request, Response, URL, URLSearchParams } = globalThis;
 
@@ -25,7 +25,7 @@ Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.proto
 later("dgate:webcrypto", ["crypto"], true);
 later("dgate:webcrypto", ["Crypto", "CryptoKey", "SubtleCrypto"], false);
 
-// Lets a signal end a `fetch`, and then the reading of what it brought.
+// Lets a signal abort a `fetch`, and afterwards the reading of its response.
 export const abortable = (signal, operation, answer) => {
   const arrived = onAbort(signal, () => native.cancel(operation, signal.reason));
   answer.then((response) => {
@@ -34,7 +34,7 @@ export const abortable = (signal, operation, answer) => {
   }, arrived);
 };
 
-// Lets a signal end an operation that gives a promise. Between two of them it has nothing to tell, and holds nothing.
+// Lets a signal abort an operation that returns a promise. Between two operations, the signal holds no reference.
 export const heed = (signal, operation, work) => {
   const stop = () => native.cancel(operation, signal.reason);
   if (signal.aborted) return stop();
@@ -42,7 +42,18 @@ export const heed = (signal, operation, work) => {
   work.then(done, done);
 };
 
-// `then` would cost two closures more.
+// The signal of a request. `changed` is rejected if the invocation ends, which a disconnect can cause too.
+export const signal = (hasLeft, changed) => {
+  const made = newSignal();
+  const check = () => {
+    if (hasLeft()) abortSignal(made, new DOMException("the client has disconnected", "AbortError"));
+  };
+  check();
+  changed?.then(check, check);
+  return made;
+};
+
+// Using `then` would cost two more closures.
 export const watch = async (promise, call) => {
   let value, fulfilled = true;
   try {
@@ -73,16 +84,15 @@ export const read = async (from, how, limit) => {
   const bytes = await readAll(from, limit);
   if (how === "bytes") return bytes;
   if (how === "arrayBuffer") return bytes.byteLength === bytes.buffer.byteLength ? bytes.buffer : bytes.slice().buffer;
-  const text = native.decode(bytes);
-  return how === "json" ? JSON.parse(text) : text;
+  return how === "json" ? native.json(bytes) : native.decode(bytes);
 };
 
 export const pump = async (from, sink) => {
   const reader = new ReadableStreamDefaultReader(from);
-  // The module's code runs when nobody holds the objects any more out of which the stream was taken.
+  // The module's code must run only after the borrows of the objects that provided the stream have ended.
   await undefined;
   let stopped;
-  const stop = () => (stopped ??= reader.cancel(new DOMException("nobody reads this stream any more", "AbortError")));
+  const stop = () => (stopped ??= reader.cancel(new DOMException("the receiver of this stream has closed it", "AbortError")));
   try {
     sink.left().then((left) => { if (left) stop(); }, () => {});
     for (;;) {

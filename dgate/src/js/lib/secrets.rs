@@ -1,4 +1,4 @@
-//! `dgate/secrets`: secrets of the namespace that the module's permissions name.
+//! `dgate/secrets`: the secrets of the namespace that the module's permissions list.
 
 use crate::js::operation::{Fail, Outcome};
 use crate::js::vm::vm;
@@ -26,7 +26,7 @@ fn get(ctx: Ctx<'_>, name: String) -> Result<Promise<'_>> {
             Ok(Some(value)) => Outcome::Text(value),
             Ok(None) => Outcome::Fail(Fail::coded(
                 "not_found",
-                format!("there is no secret `{name}`"),
+                format!("secret `{name}` does not exist"),
             )),
             Err(error) => Outcome::Fail(Fail::coded(error.code, error.message)),
         }

@@ -2,7 +2,7 @@ import native from "dgate:native";
 
 const shown = ({ id, data, version }) => ({ id, data: JSON.parse(data), version });
 
-// An error that comes back from outside has no place in any module: it gets that of the call.
+// An error from Rust has no position in a module, so it gets the stack of the call.
 const placed = (asked) => {
   const { stack } = new Error();
   return asked.catch((error) => {
@@ -17,8 +17,8 @@ class Collection {
 
   get name() { return this.#name; }
 
-  async get(id) {
-    const found = await placed(native.stateGet(this.#name, String(id)));
+  async get(id, { consistent } = {}) {
+    const found = await placed(native.stateGet(this.#name, String(id), consistent === true));
     return found && shown(found);
   }
 

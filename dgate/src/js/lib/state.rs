@@ -1,4 +1,4 @@
-//! `dgate/state`: documents of the namespace's collections; those of others that are public may be read.
+//! `dgate/state`: documents in the collections of the namespace. Public collections of other namespaces can be read.
 
 use crate::js::call::Call;
 use crate::js::operation::{Fail, Outcome};
@@ -10,11 +10,11 @@ use rquickjs::{Ctx, Object, Promise, Result, Value};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Documents of a page that asks for no number, and the most of one that does.
+/// The default and the maximum page size.
 const PAGE: usize = 100;
 const MOST: usize = 1000;
 
-/// The largest document.
+/// Maximum size of a document.
 const LARGEST: usize = 1024 * 1024;
 
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -24,11 +24,11 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("stateList", Func::from(list))
 }
 
-/// A collection that the module may reach.
+/// A collection that the module may access.
 struct Reach {
     namespace: String,
     collection: String,
-    /// Of another namespace: to be read if it is public.
+    /// The collection belongs to another namespace. It can be read if it is public.
     foreign: bool,
 }
 
@@ -54,7 +54,7 @@ impl Reach {
         if self.foreign {
             return Err(StoreError::new(
                 "forbidden",
-                "collections of other namespaces are read only",
+                "collections of other namespaces are read-only",
             ));
         }
         Ok(self)
@@ -64,7 +64,7 @@ impl Reach {
         let state = &call.module.services.state;
         if self.foreign && !state.is_public(&self.namespace, &self.collection).await {
             let message = format!(
-                "there is no public collection `{}/{}`",
+                "public collection `{}/{}` does not exist",
                 self.namespace, self.collection
             );
             return Err(StoreError::new("forbidden", message));
@@ -96,10 +96,13 @@ where
     Ok(vm.start(ctx, &call, work)?.1)
 }
 
-fn get(ctx: Ctx<'_>, name: String, id: String) -> Result<Promise<'_>> {
+fn get(ctx: Ctx<'_>, name: String, id: String, consistent: bool) -> Result<Promise<'_>> {
     run(&ctx, |call| async move {
-        let at = Reach::of(&call, &name)?.readable(&call).await?;
         let state = &call.module.services.state;
+        if consistent {
+            state.catch_up().await?;
+        }
+        let at = Reach::of(&call, &name)?.readable(&call).await?;
         let found = state.get(&at.namespace, &at.collection, &id).await?;
         Ok(found.map_or(Outcome::Null, |d| json_outcome(&shown(&d))))
     })
@@ -133,12 +136,14 @@ fn put<'js>(
     })
 }
 
-/// Whole numbers only: another one would count as a version that nobody meant.
+/// Accepts integers only, because a rounded version could match by accident.
 fn version(number: f64) -> std::result::Result<u64, StoreError> {
     match number.trunc() == number && (0.0..=9_007_199_254_740_991.0).contains(&number) {
         true => Ok(number as u64),
         false => {
-            let message = format!("if_version is {number}: versions are whole numbers, 0 is none");
+            let message = format!(
+                "if_version is {number}: versions are integers, and 0 means that the document must not exist"
+            );
             Err(StoreError::new("invalid", message))
         }
     }

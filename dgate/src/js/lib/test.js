@@ -40,7 +40,7 @@ function nest(name, fn, mode) {
   needs(fn, "describe");
   group = { name: String(name), mode, before: [], after: [], parent: group };
   try {
-    if (fn() !== undefined) throw new TypeError("the function of describe gives nothing, and is not async");
+    if (fn() !== undefined) throw new TypeError("the function of describe must not be async or return a value");
   } finally {
     group = group.parent;
   }
@@ -72,7 +72,7 @@ const list = () =>
     })),
   });
 
-/** Rejects with `error()` after a time; `work` goes on, and ends with the test. */
+/** Rejects with `error()` after a time. `work` continues until the test ends. */
 function within(work, limit, error) {
   let timer;
   const late = new Promise((_, reject) => {
@@ -116,7 +116,7 @@ async function run(at) {
 class AssertionError extends Error {}
 Object.defineProperty(AssertionError.prototype, "name", { value: "AssertionError", configurable: true, writable: true });
 
-/** Expectations of promises that nothing awaited yet. */
+/** Expectations of promises that were not awaited yet. */
 const forgotten = new Set();
 
 const isObject = (value) => typeof value === "object" && value !== null;
@@ -244,7 +244,7 @@ const now = (value, not) =>
     if (failed !== undefined) throw new AssertionError(failed);
   });
 
-/** Looks like a promise, and knows whether it was awaited. */
+/** Like a promise, but records whether it was awaited. */
 class Awaited {
   #promise;
   #note;
@@ -269,7 +269,7 @@ class Awaited {
 
 const later = (value, how, not) =>
   matchers((name) => (...args) => {
-    // Made here, since an error that is made later does not know this line.
+    // Created here, because the stack of a later error would not contain this line.
     const error = new AssertionError(`await is missing before expect(…).${how}.${name}`);
     const work = async () => {
       const outcome = await Promise.resolve(value).then((value) => ({ value }), (thrown) => ({ thrown }));
@@ -352,7 +352,7 @@ class Gateway {
 
 export const gateway = (options) => new Gateway(options);
 
-// ---- what modules talk to ----
+// ---- upstreams and fetch ----
 
 const upstreams = new Map();
 let next = 1;
@@ -362,7 +362,7 @@ class Upstream {
   constructor(url) {
     this.url = url;
   }
-  // As its URL in the options of a gateway.
+  // In the options of a gateway, an upstream is its URL.
   toJSON() {
     return this.url;
   }
@@ -397,14 +397,14 @@ export function mockFetch(target, handler) {
 }
 
 async function answer({ requests, handler }, request) {
-  // The record can be read as well as what the handler gets.
+  // Cloned, so that the test can read the recorded body as well as the handler.
   requests.push(request);
   const response = await handler(request.clone());
-  if (!(response instanceof Response)) throw new TypeError("the handler gave no Response");
+  if (!(response instanceof Response)) throw new TypeError("the handler must return a Response");
   return response;
 }
 
-/** Called by the gateway's side: `id` is an upstream, or 0 for a `fetch`. */
+/** Called by Rust. `id` is an upstream, or 0 for a `fetch`. */
 function serve(id, request) {
   if (id !== 0) return answer(upstreams.get(id), request);
   const url = request.url.split("#", 1)[0];

@@ -1,10 +1,10 @@
 import native from "dgate:native";
 
-// A timer is known by the number of its operation; an interval keeps that of its first one.
+// A timer is identified by the id of its operation. An interval keeps the id of its first one.
 function arm(callback, delay, args, repeat, id) {
   const [timer, elapsed] = native.timer(delay, id);
   elapsed.then(() => {
-    // Before the callback, which may clear it.
+    // Before the callback, because it may clear the interval.
     if (repeat) arm(callback, delay, args, true, timer);
     callback(...args);
   });

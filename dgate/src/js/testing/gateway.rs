@@ -1,4 +1,4 @@
-//! A gateway of a test: made at the first request, with stores in memory that know its collections and secrets.
+//! A gateway in a test. It is created at its first request, with in-memory stores for its collections and secrets.
 
 use super::{Owner, Plan, Serve, World};
 use crate::config::{Node, validate};
@@ -10,14 +10,14 @@ use async_trait::async_trait;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Request, Response};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use url::Url;
 
-/// See the top of this file.
+/// A gateway in a test, as described at the top of this file.
 pub(super) struct Gateway {
     pub(super) owner: Owner,
     namespace: String,
@@ -28,7 +28,15 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(world: &Arc<World>, owner: Owner, options: Value) -> Self {
+    pub(super) fn new(world: &Arc<World>, owner: Owner, mut options: Value) -> Self {
+        let own = options
+            .as_object_mut()
+            .map(|fields| fields.entry("secrets"));
+        if let Some(Value::Object(own)) = own.map(|own| own.or_insert_with(|| json!({}))) {
+            for (name, value) in &world.secrets {
+                own.entry(name).or_insert_with(|| value.as_str().into());
+            }
+        }
         let namespace = options["namespace"].as_str().unwrap_or("default");
         Self {
             owner,
@@ -40,7 +48,7 @@ impl Gateway {
         }
     }
 
-    /// The gateway itself. Compiling its modules takes milliseconds, on this thread.
+    /// Returns the gateway. Compiling its modules takes some milliseconds on this thread.
     pub(super) fn serve(&self, world: &World) -> Result<Serve, String> {
         let make = || {
             let secrets = MemorySecrets::default();
@@ -65,14 +73,14 @@ impl Gateway {
         self.heard.own.lock().clone()
     }
 
-    /// Waits for hooks and what they gave to `waitUntil`.
+    /// Waits for hooks and their work in `waitUntil`.
     pub(super) async fn settled(self: Arc<Self>) {
         while self.heard.active.load(Relaxed) > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// One call of a collection, as `{call, collection, …}`; gives JSON.
+    /// Runs an operation of a collection, described as `{call, collection, …}`. Returns JSON.
     pub(super) async fn document(&self, asked: Value) -> Result<Value, StoreError> {
         let text = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
         let (namespace, collection, id) = (&self.namespace, text("collection"), text("id"));
@@ -117,11 +125,11 @@ impl Gateway {
     }
 }
 
-/// What the modules of a gateway find outside: mocks in place of the network, and somebody who listens.
+/// The environment of modules in a test: mocks replace the network, and their log is recorded.
 pub(super) struct Heard {
     world: Weak<World>,
     own: Mutex<Vec<Said>>,
-    /// That of the test that runs.
+    /// The log of the running test.
     log: Arc<Mutex<Vec<Said>>>,
     active: AtomicUsize,
 }
@@ -166,7 +174,7 @@ impl Outside for Heard {
     }
 }
 
-/// Documents in memory, in the collections that the test named.
+/// An in-memory store with the collections of the test.
 struct Collections {
     known: HashMap<String, Declared>,
     documents: MemoryState,
@@ -203,7 +211,7 @@ impl Collections {
     fn find(&self, collection: &str) -> Result<&Declared, StoreError> {
         self.known.get(collection).ok_or_else(|| {
             let message = format!(
-                "there is no collection `{collection}`: name it in `collections` of the gateway"
+                "collection `{collection}` does not exist: add it to `collections` of the gateway"
             );
             StoreError::new("not_found", message)
         })
@@ -267,11 +275,11 @@ impl StateStore for Collections {
     }
 }
 
-/// What a test finds that asks for state itself: there is no gateway behind it.
+/// The stores for the test code itself, which has no gateway.
 pub(super) struct Nothing;
 
 fn nothing<T>() -> Result<T, StoreError> {
-    let message = "a test has no state and no secrets of its own: only modules of a gateway have";
+    let message = "a test has no state and no secrets: only modules of a gateway have them";
     Err(StoreError::new("not_found", message))
 }
 

@@ -1,8 +1,8 @@
-//! The Rust half of `dgate/test`: a test file runs in a slot of its own, each test as one invocation; the gateways
-//! that it makes are real ones, made by whoever stands above this floor; what modules talk to is played by the
-//! test's own functions.
+//! The native half of `dgate/test`. A test file runs in its own slot, and each test is one invocation. Its gateways are
+//! real ones; a higher floor provides the function that creates them. Functions of the test play the upstreams and
+//! other servers.
 //!
-//! While a test waits for its gateway nothing is in its slot, so that an upstream's or a mock's function is simply
+//! While a test waits for its gateway, no thread is in its slot, so the handler of an upstream or mock is simply
 //! another invocation there.
 
 mod gateway;
@@ -33,29 +33,29 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Memory of a test's slot: a bound for mistakes, not a limit that a test should meet.
+/// Memory limit of a test's slot. Only a safeguard against mistakes.
 const MEMORY: usize = 512 * 1024 * 1024;
 
-/// What loading a file, and a function that plays an upstream, may take.
+/// Time limit for loading a file, and for each handler of an upstream.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A gateway as a test asks for it.
+/// The description of a gateway from a test.
 pub(crate) struct Plan {
-    /// What the test gave to `gateway`, as JSON; upstreams are their URLs.
+    /// The argument of `gateway` as JSON. Upstreams are their URLs.
     pub(crate) options: serde_json::Value,
-    /// Where the test file is.
+    /// The folder of the test file.
     pub(crate) folder: PathBuf,
-    /// For its modules.
+    /// The engine for its modules.
     pub(crate) engine: Engine,
 }
 
-/// Answers a request of a client at an address.
+/// Answers a request from a client with this address.
 pub(crate) type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Sync>;
 
-/// Makes a gateway, or says what is wrong with the plan.
+/// Creates a gateway, or returns the errors in the plan.
 pub(crate) type Make = Arc<dyn Fn(Plan) -> Result<Serve, String> + Send + Sync>;
 
-/// A file with tests, loaded.
+/// A loaded test file.
 pub(crate) struct TestFile {
     slot: Arc<Slot>,
     world: Arc<World>,
@@ -68,17 +68,17 @@ struct Listed {
     tests: Vec<Test>,
 }
 
-/// One test of a file.
+/// A test in a file.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Test {
-    /// With the names of its groups before it.
+    /// Includes the names of its groups.
     pub(crate) name: String,
     pub(crate) mode: Mode,
-    /// Milliseconds.
+    /// In milliseconds.
     timeout: u64,
 }
 
-/// Whether a test is run.
+/// Whether a test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
@@ -87,27 +87,32 @@ pub(crate) enum Mode {
     Todo,
 }
 
-/// Why a test, or a whole file, failed.
+/// Why a test or a whole file failed.
 #[derive(Debug)]
 pub(crate) struct Failed {
-    /// With the stack, as places in the sources.
+    /// With the stack, as positions in the sources.
     pub(crate) message: String,
-    /// What modules and the test logged meanwhile.
+    /// The log output of the modules and the test.
     pub(crate) log: Vec<Said>,
 }
 
-/// Why there is no test to run.
+/// Why a test file cannot be loaded.
 #[derive(Debug)]
 pub(crate) enum Unloaded {
-    /// It cannot be read, or does not compile.
+    /// The file cannot be read or compiled.
     Invalid(LoadError),
-    /// It failed outside of its tests.
+    /// The code outside its tests has failed.
     Failed(Failed),
 }
 
 impl TestFile {
-    /// Loads a file and what it imports, and runs what is outside of its tests.
-    pub(crate) async fn load(path: &Path, make: Make) -> Result<Self, Unloaded> {
+    /// Loads a file with its imports, and runs the code outside its tests. `secrets` are available in all its gateways,
+    /// besides the secrets of each gateway.
+    pub(crate) async fn load(
+        path: &Path,
+        make: Make,
+        secrets: Vec<(String, String)>,
+    ) -> Result<Self, Unloaded> {
         let family = super::family(path).map_err(Unloaded::Invalid)?;
         let modules: Vec<_> = family.into_iter().map(|one| one.module).collect();
         let invalid = |faults: Vec<Fault>| Unloaded::Invalid(LoadError::Invalid(faults));
@@ -115,11 +120,11 @@ impl TestFile {
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
         let entry = format!("./{name}");
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let world = World::new(&name, folder, maps, make);
+        let world = World::new(&name, folder, maps, make, secrets);
         let told = |failure: &Failure| Unloaded::Failed(world.failed(failure, PATIENCE));
         let slot = Slot::new(&Arc::new(code)).map_err(|f| told(&f))?;
         let slot = Arc::new(slot);
-        // The only one who sets it.
+        // Only this code sets it.
         let _ = world.slot.set(Arc::downgrade(&slot));
         let call = world.call(PATIENCE);
         let mut invocation = Invocation::new(slot.clone(), call, tokio::time::Instant::now());
@@ -145,26 +150,27 @@ impl TestFile {
         })
     }
 
-    /// The tests, in their order.
+    /// The tests in their order.
     pub(crate) fn tests(&self) -> &[Test] {
         &self.listed.tests
     }
 
-    /// Whether some are left out by `test.only`.
+    /// Whether `test.only` skips some tests.
     pub(crate) fn only(&self) -> bool {
         self.listed.only
     }
 
-    /// What was logged since the last look.
+    /// Returns the new log entries.
     pub(crate) fn log(&self) -> Vec<Said> {
         std::mem::take(&mut self.world.log.lock())
     }
 
-    /// Runs one; what it made ends with it.
+    /// Runs a test. Everything that it has created ends with it.
     pub(crate) async fn run(&self, at: usize) -> Result<(), Failed> {
         let timeout = Duration::from_millis(self.listed.tests[at].timeout);
         self.world.things.lock().begin();
-        // JavaScript watches the time of each hook and of the test itself; these limits are for what it cannot end.
+        // JavaScript checks the time of each hook and of the test itself. These limits apply to code that it cannot
+        // stop.
         let wall = timeout * 3 + Duration::from_secs(1);
         let call = self.world.limited(timeout, wall);
         let mut invocation = Invocation::new(self.slot.clone(), call, tokio::time::Instant::now());
@@ -173,25 +179,26 @@ impl TestFile {
             .await;
         drop(invocation);
         let ended = self.world.things.lock().end();
-        // Outside the lock: it ends requests, which log.
+        // Dropped without the lock, because this ends requests, which write to the log.
         drop(ended);
         ran.map_err(|failure| self.world.failed(&failure, timeout))
     }
 }
 
-/// What a file's tests share.
+/// The state that the tests of a file share.
 struct World {
     name: Arc<str>,
     folder: PathBuf,
     maps: Arc<Maps>,
     services: Arc<Services>,
     make: Make,
+    secrets: Vec<(String, String)>,
     slot: OnceLock<Weak<Slot>>,
     things: Mutex<Things>,
     log: Arc<Mutex<Vec<Said>>>,
 }
 
-/// What a file or a test has made.
+/// The objects that a file or a test has created.
 #[derive(Default)]
 struct Things {
     next: u64,
@@ -212,7 +219,7 @@ impl Things {
         self.owner = Owner::Test;
     }
 
-    /// Takes out what the test made.
+    /// Takes the objects that the test has created.
     fn end(&mut self) -> impl Sized + use<> {
         self.owner = Owner::File;
         let gateways = self
@@ -228,7 +235,13 @@ impl Things {
 }
 
 impl World {
-    fn new(name: &str, folder: PathBuf, maps: Arc<Maps>, make: Make) -> Arc<Self> {
+    fn new(
+        name: &str,
+        folder: PathBuf,
+        maps: Arc<Maps>,
+        make: Make,
+        secrets: Vec<(String, String)>,
+    ) -> Arc<Self> {
         Arc::new_cyclic(|world: &Weak<Self>| {
             let log = Arc::default();
             let outside = gateway::Heard::new(world.clone(), Arc::clone(&log));
@@ -242,6 +255,7 @@ impl World {
                     Some(Arc::new(outside)),
                 ),
                 make,
+                secrets,
                 slot: OnceLock::new(),
                 things: Mutex::default(),
                 log,
@@ -249,7 +263,7 @@ impl World {
         })
     }
 
-    /// An invocation of the test's own code.
+    /// Creates an invocation for the test's own code.
     fn call(&self, limit: Duration) -> Arc<Call> {
         self.limited(limit, limit)
     }
@@ -284,8 +298,8 @@ impl World {
             Failure::Limit(Limit::Cpu | Limit::Wall) => {
                 format!("Timeout: it took longer than {limit:?}")
             }
-            Failure::Limit(limit) => format!("the test reached the limit `{}`", limit.as_str()),
-            Failure::Broken(what) => format!("defect of the test runner: {what}"),
+            Failure::Limit(limit) => format!("the test exceeded the limit `{}`", limit.as_str()),
+            Failure::Broken(what) => format!("bug in the test runner: {what}"),
         };
         Failed {
             message,

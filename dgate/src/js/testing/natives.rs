@@ -1,4 +1,4 @@
-//! The native functions under `lib/test.js`, and the functions of it that Rust calls.
+//! The native functions for `lib/test.js`, and its functions that Rust calls.
 
 use super::gateway::Gateway;
 use super::{World, play};
@@ -19,14 +19,14 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// What `lib/test.js` gave, and what its natives stand on: in the userdata of the slot.
+/// The functions of `lib/test.js`, and the data for its native functions. Stored in the userdata of the slot.
 #[derive(Default, JsLifetime)]
 struct Functions<'js> {
     world: OnceCell<Theirs>,
     given: RefCell<Option<Given<'js>>>,
 }
 
-/// Held weakly: the slot is the world's.
+/// A weak reference, because the slot belongs to the world.
 #[derive(JsLifetime)]
 struct Theirs(Weak<World>);
 
@@ -37,7 +37,7 @@ struct Given<'js> {
     serve: Function<'js>,
 }
 
-/// Tells the natives of a slot whose they are.
+/// Connects the native functions of a slot with their world.
 pub(super) fn begin(ctx: &Ctx<'_>, world: Weak<World>) -> Result<()> {
     let _ = functions(ctx)?.world.set(Theirs(world));
     Ok(())
@@ -56,7 +56,7 @@ fn world(ctx: &Ctx<'_>) -> Result<Arc<World>> {
     world.ok_or_else(|| Exception::throw_type(ctx, "the test file has ended"))
 }
 
-/// The tests as JSON; none of a file that does not import `dgate/test`.
+/// The tests as JSON. `None` if the file does not import `dgate/test`.
 pub(super) fn list(ctx: &Ctx<'_>) -> Result<Option<String>> {
     match given(ctx)? {
         Some(given) => given.list.call(()).map(Some),
@@ -64,13 +64,13 @@ pub(super) fn list(ctx: &Ctx<'_>) -> Result<Option<String>> {
     }
 }
 
-/// A promise of the end of a test.
+/// Starts a test and returns its promise.
 pub(super) fn run<'js>(ctx: &Ctx<'js>, at: usize) -> Result<Value<'js>> {
     let given = given(ctx)?.ok_or(rquickjs::Error::Unknown)?;
     given.run.call((at,))
 }
 
-/// A promise of the response of an upstream, or of a mock.
+/// Calls the handler of an upstream or mock, and returns the promise of its response.
 pub(super) fn serve<'js>(
     ctx: &Ctx<'js>,
     id: u64,
@@ -80,7 +80,7 @@ pub(super) fn serve<'js>(
     given.serve.call((id as f64, request))
 }
 
-/// Puts the natives on `native`.
+/// Installs the native functions on `native`.
 pub(in crate::js) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     ctx.store_userdata(Functions::default())
         .map_err(|_| rquickjs::Error::Unknown)?;
@@ -106,7 +106,7 @@ fn ready<'js>(
     Ok(())
 }
 
-/// Milliseconds of a duration as resources have it.
+/// Converts a duration in the format of resources into milliseconds.
 fn duration(ctx: Ctx<'_>, text: String) -> Result<f64> {
     let parsed: units::Duration = text
         .parse()
@@ -152,7 +152,7 @@ fn gateway(ctx: Ctx<'_>, options: String) -> Result<f64> {
 fn find(ctx: &Ctx<'_>, world: &World, id: f64) -> Result<Arc<Gateway>> {
     let found = world.things.lock().gateways.get(&(id as u64)).cloned();
     found.ok_or_else(|| {
-        Exception::throw_type(ctx, "the gateway was made in a test, and ended with it")
+        Exception::throw_type(ctx, "the gateway was created in a test that has ended")
     })
 }
 
@@ -165,9 +165,9 @@ fn fetch<'js>(
     let (vm, world) = (vm(&ctx)?, world(&ctx)?);
     let gateway = find(&ctx, &world, id)?;
     let call = vm.call(&ctx, "gateway.fetch")?;
-    let ip: IpAddr = ip
-        .parse()
-        .map_err(|_| Exception::throw_type(&ctx, &format!("client.ip: `{ip}` is no address")))?;
+    let ip: IpAddr = ip.parse().map_err(|_| {
+        Exception::throw_type(&ctx, &format!("client.ip: invalid IP address `{ip}`"))
+    })?;
     let Outgoing {
         method,
         url,
@@ -182,8 +182,8 @@ fn fetch<'js>(
     let path = &url[url::Position::BeforePath..url::Position::AfterQuery];
     *sent.uri_mut() = path
         .parse()
-        .map_err(|_| Exception::throw_type(&ctx, &format!("{path} is no request target")))?;
-    // What a client puts on the wire besides.
+        .map_err(|_| Exception::throw_type(&ctx, &format!("invalid request target {path}")))?;
+    // Headers that clients add.
     let host = &url[url::Position::BeforeHost..url::Position::AfterPort];
     if let Ok(host) = HeaderValue::from_str(host) {
         sent.headers_mut().insert(header::HOST, host);

@@ -1,7 +1,9 @@
-//! What modules talk to, played by functions of the test: upstreams behind real loopback listeners, and `fetch`.
+//! Servers whose responses come from functions of the test: upstreams with real loopback listeners, and mocks of
+//! `fetch`.
 
 use super::{PATIENCE, World};
 use crate::js::bridge::body::BodyCell;
+use crate::js::bridge::message::Asked;
 use crate::js::bridge::request::Request as JsRequest;
 use crate::js::bridge::response::of_value;
 use crate::js::invocation::Invocation;
@@ -17,11 +19,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use tokio::task::JoinSet;
 
-/// An upstream's address, until it is dropped.
+/// The address of an upstream. It is released on drop.
 pub(super) enum Listening {
-    /// Its connections end with the task.
+    /// The connections end with the task.
     Serving(tokio::task::JoinHandle<()>),
-    /// Bound, so that nobody else gets the port, and not listening.
+    /// The port is reserved but does not accept connections.
     Down { _socket: socket2::Socket },
 }
 
@@ -45,7 +47,7 @@ pub(super) fn listen(world: &Arc<World>, id: u64) -> std::io::Result<(SocketAddr
         loop {
             tokio::select! {
                 accepted = listener.accept() => {
-                    // What fails here is the connection, not the listener.
+                    // This is an error of the connection, not of the listener.
                     let Ok((stream, _)) = accepted else { continue };
                     let _ = stream.set_nodelay(true);
                     connections.spawn(connection(world.clone(), id, address, stream));
@@ -57,7 +59,7 @@ pub(super) fn listen(world: &Arc<World>, id: u64) -> std::io::Result<(SocketAddr
     Ok((address, Listening::Serving(task)))
 }
 
-/// Takes an address at which no connection is taken.
+/// Reserves an address that refuses connections.
 pub(super) fn down() -> std::io::Result<(SocketAddr, Listening)> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
@@ -78,7 +80,7 @@ async fn connection(
             let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
             let url = format!("http://{address}{path}");
             let world = world.upgrade().ok_or("the test has ended")?;
-            // An error breaks the connection off without an answer.
+            // An error closes the connection without a response.
             serve(&world, id, url, request.map(boxed)).await
         }
     });
@@ -87,7 +89,7 @@ async fn connection(
         .await;
 }
 
-/// Lets the test answer: as upstream `id`, or as a mock of `fetch`, which is 0. What it throws is the error.
+/// Lets the test respond: as upstream `id`, or as a mock of `fetch` if `id` is 0. Exceptions become errors.
 pub(super) async fn serve(
     world: &World,
     id: u64,
@@ -105,19 +107,27 @@ pub(super) async fn serve(
             move |ctx, _| {
                 let body = match body.is_empty() {
                     true => BodyCell::default(),
-                    false => BodyCell::bytes(body),
+                    false => BodyCell::bytes(ctx, body)?,
                 };
                 let request = JsRequest::made(head.method, url, head.headers, body);
                 let request = Class::instance(ctx.clone(), request)?;
                 super::natives::serve(ctx, id, request)
             },
-            |ctx, vm, value| of_value(ctx, vm, value, call.background.load(Relaxed) > 0),
+            move |ctx, vm, value| {
+                of_value(
+                    ctx,
+                    vm,
+                    value,
+                    &Asked::default(),
+                    call.background.load(Relaxed) > 0,
+                )
+            },
         )
         .await;
     invocation.finish();
     answer.map_err(|failure| match failure {
         Failure::Thrown(thrown) => thrown.message,
-        Failure::Limit(limit) => format!("the handler reached the limit `{}`", limit.as_str()),
+        Failure::Limit(limit) => format!("the handler exceeded the limit `{}`", limit.as_str()),
         Failure::Broken(what) => what,
     })
 }

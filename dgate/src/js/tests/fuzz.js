@@ -1,4 +1,5 @@
-// Calls everything of ours with anything, in any order; what was made is used again. `roots` is what to search.
+// Calls all built-in functions with random arguments in random order, and uses the results again. `roots` are the start
+// of the search.
 const fuzzer = (roots, builtins, seed) => {
   let state = seed >>> 0;
   const next = (n) => {
@@ -75,7 +76,7 @@ const fuzzer = (roots, builtins, seed) => {
       depth--;
     }
   }
-  // Most methods want an object of their own class: one call in two is of that kind.
+  // Most methods need an object of their own class, so every second call uses one.
   function own() {
     const object = Object(value());
     const names = [];

@@ -1,14 +1,14 @@
-//! Anything at every way in: the natives, the classes, what hooks return. The process must stay healthy: no panic,
-//! no defect reported, and slots that work.
+//! Passes random values to the native functions and classes, and returns them from hooks. The process must not panic or
+//! report a bug, and its slots must keep working.
 //!
-//! A failure names its seed; `FUZZ_SEED` begins with another one, `FUZZ_SECONDS` goes on for longer.
+//! A failure names its seed. `FUZZ_SEED` sets the first seed, and `FUZZ_SECONDS` the duration.
 
 use super::{answer, compiled, exchange, module, text};
 use crate::js::JsModule;
-use crate::js::bridge::body::{BodyCell, Spare};
 use crate::js::bridge::context::Context as JsContext;
 use crate::js::bridge::request::Incoming;
 use crate::js::bridge::response::Response as JsResponse;
+use crate::js::bridge::tape::{Side, Spare};
 use crate::js::call::{Call, Held, Limit};
 use crate::js::invocation::Invocation;
 use crate::js::slot::Failure;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 const FUZZER: &str = include_str!("fuzz.js");
 
-/// Calls in one invocation.
+/// Number of calls per invocation.
 const STEPS: usize = 1500;
 
 pub(super) fn variable(name: &str, default: u64) -> u64 {
@@ -47,7 +47,7 @@ async fn rounds(mut one: impl AsyncFnMut(u64)) {
     eprintln!("seeds {first} to {}", seed - 1);
 }
 
-/// How many panics there were in this thread: a module can catch one like an exception.
+/// Number of panics in this thread. They have to be counted, because a module can catch them like exceptions.
 pub(super) fn panics() -> usize {
     thread_local!(static COUNT: Arc<AtomicUsize> = Arc::default());
     static HOOK: Once = Once::new();
@@ -61,7 +61,7 @@ pub(super) fn panics() -> usize {
     COUNT.with(|count| count.load(Relaxed))
 }
 
-/// What the engine itself defines; it is not what is tested here.
+/// The names that the engine itself defines, which are not tested here.
 fn builtins() -> Vec<String> {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
@@ -73,14 +73,14 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
     while ctx.execute_pending_job() {}
     let native: Object = native.result().unwrap()?;
     let headers = || http::HeaderMap::from_iter([(http::header::COOKIE, "a=b".parse().unwrap())]);
-    let body = || BodyCell::spared(Spare::of(Body::from("some text")).0);
+    let body = || Spare::of(Body::from("some text"), Side::Request).0;
     let uri = "/a?b=c".parse().unwrap();
     let request = Incoming {
         method: http::Method::POST,
         uri,
         headers: Arc::new(headers()),
         https: false,
-        body: Some(Spare::of(Body::from("some text")).0),
+        body: body(),
     };
     let response = JsResponse::given(http::StatusCode::OK, headers(), body());
     let response = Class::instance(ctx.clone(), response)?;
@@ -102,7 +102,7 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
 }
 
 #[tokio::test]
-async fn natives_and_classes_take_anything_in_any_order() {
+async fn natives_and_classes_accept_random_calls() {
     let mut module = module("export const requestHandler = () => 'fine';");
     module.limits.cpu = Some(dgate_core::units::Duration::from_millis(1500));
     let module = compiled(&module);
@@ -132,7 +132,7 @@ async fn natives_and_classes_take_anything_in_any_order() {
             Err(Failure::Thrown(thrown)) => panic!("seed {seed}: {thrown:?}"),
             Err(Failure::Broken(what)) => panic!("seed {seed}: {what}"),
         }
-        // As by a limit: what it gave to `waitUntil` would go on beside the next.
+        // Ends it like a limit does. Otherwise, its work in `waitUntil` would run beside the next invocation.
         let _ = over.exceeded.set(Limit::Wall);
         drop(invocation);
         assert_eq!(answer(&module).await.unwrap(), "fine", "after seed {seed}");
@@ -145,7 +145,7 @@ async fn natives_and_classes_take_anything_in_any_order() {
     );
 }
 
-/// A module whose hooks do anything with their context and return anything.
+/// A module whose hooks use their context randomly and return random values.
 fn wild() -> JsModule {
     let known = serde_json::to_string(&builtins()).unwrap();
     let mut module = module(format!(
@@ -180,7 +180,7 @@ fn wild() -> JsModule {
 }
 
 #[tokio::test]
-async fn hooks_do_and_return_anything() {
+async fn hooks_may_do_and_return_anything() {
     let module = wild();
     let healthy = |error: &Error, seed| {
         assert_ne!(error.kind(), ErrorKind::Internal, "seed {seed}: {error:?}");

@@ -1,9 +1,9 @@
-//! JSON that goes through Rust is what `JSON.stringify` and `JSON.parse` would make of it.
+//! The native JSON conversion gives the same results as `JSON.stringify` and `JSON.parse`.
 
 use super::{answer, compiled, module};
 
-/// Each of `values` must give the same by `Response.json` as by `JSON.stringify`, each of `texts` the same by
-/// `json()` as by `JSON.parse`. What throws must throw the same class. Answers with what differs.
+/// For each of `values`, `Response.json` must equal `JSON.stringify`. For each of `texts`, `json()` must equal
+/// `JSON.parse`. Errors must have the same class. The response lists the differences.
 const SAME: &str = r#"
     const keys = [];
     const keyed = { toJSON(key) { keys.push(key); return key; } };
@@ -70,15 +70,15 @@ const SAME: &str = r#"
     };"#;
 
 #[tokio::test]
-async fn json_is_what_the_language_says() {
+async fn json_conversion_equals_the_language() {
     let module = compiled(&module(SAME));
     let answer = answer(&module).await.unwrap();
     assert!(answer.ends_with(" texts"), "{answer}");
 }
 
-/// The text of a value is not in the engine's memory; the limit holds all the same.
+/// The text is not in the engine's memory, but the limit still applies.
 #[tokio::test]
-async fn a_json_text_has_the_memory_limit() {
+async fn json_texts_count_towards_the_memory_limit() {
     let mut module = module(
         "const long = 'x'.repeat(1 << 20);
          export const requestHandler = () => Response.json(new Array(64).fill(long));",

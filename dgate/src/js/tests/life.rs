@@ -1,4 +1,4 @@
-//! Code that means harm, and invocations that end at any moment: nobody else notices.
+//! Malicious code and invocations that end at any moment do not affect other requests.
 
 use super::fuzz::{panics, variable};
 use super::{answer, compiled, exchange, module, text};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-/// Arguments are read by code of the module, which uses the very object that is being called.
+/// The conversion of arguments runs code of the module, which uses the same object that is being called.
 const REENTRY: &[(&str, &str)] = &[
     (
         "append",
@@ -49,7 +49,7 @@ const REENTRY: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn arguments_that_use_the_object_they_are_given_to_do_no_harm() {
+async fn arguments_may_use_the_called_object() {
     let mut wrong = Vec::new();
     for (name, body) in REENTRY {
         let source = format!("export const requestHandler = async (ctx) => {{ {body} }};");
@@ -63,7 +63,7 @@ async fn arguments_that_use_the_object_they_are_given_to_do_no_harm() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Until nothing runs in the slot any more.
+/// Waits until nothing runs in the slot.
 async fn idle(module: &JsModule) -> Arc<Slot> {
     let slot = module.0.group.place().slot().await.unwrap();
     let begun = Instant::now();
@@ -75,7 +75,7 @@ async fn idle(module: &JsModule) -> Arc<Slot> {
 }
 
 #[tokio::test]
-async fn work_in_the_background_of_an_immediate_answer_ends_with_its_promise() {
+async fn background_work_ends_with_its_promise() {
     for handler in [
         "(ctx) => { ctx.waitUntil(sleep(5)); return 'b'; }",
         "(ctx) => { ctx.waitUntil(Promise.resolve()); return 'b'; }",
@@ -94,9 +94,9 @@ async fn work_in_the_background_of_an_immediate_answer_ends_with_its_promise() {
     }
 }
 
-/// Else each request under load would leave something behind.
+/// Otherwise, every request under load would leave operations behind.
 #[tokio::test]
-async fn what_a_hook_leaves_behind_goes_on_only_while_another_may_wait_for_it() {
+async fn unfinished_operations_continue_only_while_another_hook_may_wait() {
     let source = "export const requestHandler = async (ctx) => {
         const n = (await ctx.request.text()).length;
         if (n === 1) await new Promise(() => {});
@@ -128,7 +128,7 @@ async fn what_a_hook_leaves_behind_goes_on_only_while_another_may_wait_for_it() 
 }
 
 #[tokio::test]
-async fn timers_of_the_same_time_run_in_the_order_in_which_they_were_set() {
+async fn equal_timers_run_in_order() {
     let source = "export const requestHandler = async () => {
         const order = [];
         await Promise.all(Array.from({ length: 200 }, (_, n) => new Promise((resolve) => setTimeout(() => resolve(order.push(n)), 0))));
@@ -138,7 +138,7 @@ async fn timers_of_the_same_time_run_in_the_order_in_which_they_were_set() {
 }
 
 #[tokio::test]
-async fn a_timer_can_be_cleared_before_it_runs_and_by_its_own_callback() {
+async fn timers_can_be_cleared_before_and_inside_their_callback() {
     let source = "export const requestHandler = async () => {
         const ran = [];
         const second = setTimeout(() => ran.push('never'), 0);
@@ -156,7 +156,7 @@ async fn a_timer_can_be_cleared_before_it_runs_and_by_its_own_callback() {
     assert_eq!(answer, "interval,interval,interval");
 }
 
-/// Requests that wait in all the ways there are, and answer with their own number.
+/// Requests that wait in all possible ways, and respond with their own number.
 const WAITING: &str = r#"
 import { sleep } from "dgate";
 import * as cache from "dgate/cache";
@@ -180,7 +180,7 @@ export const requestHandler = async (ctx) => {
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn invocations_that_end_at_random_moments_disturb_no_other() {
+async fn aborted_invocations_do_not_disturb_others() {
     let module = compiled(&module(WAITING));
     let seed = variable("FUZZ_SEED", 1);
     eprintln!("seed {seed}");
@@ -202,7 +202,7 @@ async fn invocations_that_end_at_random_moments_disturb_no_other() {
                     let response = module.request_handler(&ctx, request).await;
                     let response = response.unwrap_or_else(|_| panic!("{n} failed"));
                     assert_eq!(response.headers()["n"].to_str().unwrap(), n.to_string());
-                    // Others only drop the body.
+                    // The others drop the body without reading it.
                     if read {
                         let body = response.into_body().collect().await.unwrap().to_bytes();
                         assert_eq!(body.len(), if n % 8 == 5 { 9 } else { 0 });
@@ -233,16 +233,16 @@ async fn invocations_that_end_at_random_moments_disturb_no_other() {
     assert!(slot.memory() < 8 << 20, "{} bytes", slot.memory());
 }
 
-/// What its engine holds; the pages around it come on top.
+/// The memory that the engine has allocated, without the pages around it.
 #[tokio::test]
-async fn a_slot_is_small() {
+async fn limits_the_memory_of_an_idle_slot() {
     let module = compiled(&module("export const requestHandler = () => 'fine';"));
     assert_eq!(answer(&module).await.unwrap(), "fine");
     let memory = idle(&module).await.memory();
     assert!(memory < 600 << 10, "{memory} bytes");
 }
 
-/// Ends by this limit however often it is asked, and a new slot answers.
+/// Ends by this limit however often it is called, and a new slot then responds.
 async fn ends_by(limit: &str, body: &str) {
     let source = format!(
         "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ if (await ctx.request.text()) return 'fine'; {body} }};"
@@ -266,7 +266,7 @@ async fn ends_by(limit: &str, body: &str) {
 }
 
 #[tokio::test]
-async fn memory_ends_wherever_it_runs_out() {
+async fn enforces_the_memory_limit_everywhere() {
     let grow = [
         "const a = []; for (;;) a.push({});",
         "const a = []; for (;;) a.push({ a });",
@@ -296,7 +296,7 @@ async fn memory_ends_wherever_it_runs_out() {
 }
 
 #[tokio::test]
-async fn the_stack_ends_wherever_it_runs_out() {
+async fn enforces_the_stack_limit_everywhere() {
     for body in [
         "const f = (n) => 1 + f(n + 1); f(0);",
         "const f = async (n) => { await f(n + 1); }; await f(0);",
@@ -312,7 +312,7 @@ async fn the_stack_ends_wherever_it_runs_out() {
         "let a = []; for (let i = 0; i < 20000; i++) a = [a]; structuredClone(a);",
         "JSON.parse('['.repeat(200000));",
     ] {
-        // From several depths, since each function needs another amount of it.
+        // From several depths, because each function needs a different amount of stack.
         for depth in [0, 1, 2, 3, 5, 8, 13, 21] {
             let mut module = module(format!(
                 "const down = (n, f) => (n ? down(n - 1, f) : f());
@@ -322,7 +322,7 @@ async fn the_stack_ends_wherever_it_runs_out() {
             module.limits.cpu = Some(dgate_core::units::Duration::from_millis(200));
             module.limits.wall = Some(dgate_core::units::Duration::from_secs(1));
             let module = compiled(&module);
-            // Some catch what they caused themselves: whatever comes, the process lives and nothing is our defect.
+            // Some functions catch the exception. In any case, the process must survive without reporting a bug.
             if let Err(error) = answer(&module).await {
                 assert_ne!(error.kind(), ErrorKind::Internal, "{body}: {error:?}");
             }

@@ -1,4 +1,4 @@
-//! What counts for the limits, and what does not.
+//! What counts towards the limits.
 
 use super::{answer, compiled, exchange, module};
 use crate::js::call::{Call, Held};
@@ -9,7 +9,7 @@ use dgate_core::{Body, Request};
 use std::time::Duration;
 
 #[tokio::test]
-async fn buffers_that_the_gateway_made_count_as_memory() {
+async fn native_buffers_count_as_memory() {
     for make in [
         "new TextEncoder().encode('x').buffer.transfer(4 << 20)",
         "new TextEncoder().encode('x'.repeat(4 << 20))",
@@ -34,7 +34,7 @@ async fn buffers_that_the_gateway_made_count_as_memory() {
 }
 
 #[tokio::test]
-async fn loops_of_the_gateway_over_values_of_a_module_count_as_its_time() {
+async fn native_loops_over_module_values_count_as_cpu_time() {
     for body in [
         "return new Array(1e9);",
         "ctx.state.a = new Array(1e9); return 'x';",
@@ -51,9 +51,9 @@ async fn loops_of_the_gateway_over_values_of_a_module_count_as_its_time() {
     }
 }
 
-/// A thread that waits for a core stands still, as one that sleeps.
+/// A thread that waits for a core uses no CPU time, like a sleeping one.
 #[tokio::test]
-async fn waiting_for_a_core_is_not_spent_in_several_entries_either() {
+async fn waiting_for_a_core_is_not_cpu_time() {
     let mut module = module("export const requestHandler = () => 'fine';");
     module.limits.cpu = Some(Time::from_millis(200));
     let module = compiled(&module);
@@ -62,16 +62,16 @@ async fn waiting_for_a_core_is_not_spent_in_several_entries_either() {
     for entry in 0..5 {
         let entered = slot.enter(&call, &mut Vec::new(), |ctx, _| {
             std::thread::sleep(Duration::from_millis(100));
-            // So long that the engine asks whether the time is over.
+            // Long enough that the engine checks the time.
             ctx.eval::<(), _>("for (let i = 0; i < 30000; i++);")
         });
         entered.unwrap_or_else(|failure| panic!("entry {entry}: {failure:?}"));
     }
 }
 
-/// With `isolation: request` the exchange keeps the engine.
+/// With `isolation: request`, the exchange owns the engine.
 #[tokio::test]
-async fn an_engine_of_one_request_ends_with_it_whatever_it_keeps() {
+async fn request_isolation_drops_the_engine_after_the_request() {
     for keep in [
         "kept = ctx;",
         "const o = { ctx }; o.me = o;",
@@ -106,7 +106,7 @@ async fn an_engine_of_one_request_ends_with_it_whatever_it_keeps() {
 }
 
 #[tokio::test]
-async fn documents_are_refused_by_codes_and_listed_to_a_null() {
+async fn document_errors_have_codes_and_the_last_page_has_no_cursor() {
     let module = compiled(&module(
         r#"import { collection } from "dgate/state";
         const notes = collection("notes");
@@ -135,7 +135,7 @@ async fn documents_are_refused_by_codes_and_listed_to_a_null() {
 }
 
 #[tokio::test]
-async fn a_view_that_follows_its_buffer_is_read_as_it_is() {
+async fn reads_length_tracking_views() {
     let module = compiled(&module(
         "export const requestHandler = async () => {
             const buffer = new ArrayBuffer(4, { maxByteLength: 8 });

@@ -1,10 +1,11 @@
-//! Tests that need the inside of the engine: a slot, its table, its natives. What can be seen from outside is
-//! tested in `tests/it/js`, through real listeners.
+//! Tests that need internals of the engine: a slot, its tables or its native functions. `tests/it/js` tests everything
+//! else with real listeners.
 
 mod fuzz;
 mod json;
 mod life;
 mod limits;
+mod slots;
 mod tables;
 
 use super::JsModule;
@@ -13,7 +14,7 @@ use dgate_core::hook::{Flow, Hooks, Interrupt};
 use dgate_core::{Body, Exchange, Request, Response};
 use http_body_util::BodyExt;
 
-/// A module that may take its time and reaches nothing.
+/// A module with high limits and no permissions.
 fn module(source: impl Into<String>) -> Module {
     let mut module = Module::new("default", "test", Language::JavaScript, source);
     module.limits = ModuleLimits::default();
@@ -32,7 +33,7 @@ fn exchange() -> Exchange {
     Exchange::new(dgate_core::exchange::Client::default())
 }
 
-/// What the module's request handler answers.
+/// The response of the module's request handler.
 async fn answer(module: &JsModule) -> Result<String, dgate_core::Error> {
     let request = Request::new(Body::empty());
     text(module.request_handler(&exchange(), request).await).await

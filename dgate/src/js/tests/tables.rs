@@ -1,5 +1,5 @@
-//! The tables of `lib/web` and `lib/crypto`, run by a module in a slot as it is in production: with everything
-//! else that is there, with real timers, from bytecode.
+//! Runs the tables of `lib/web` and `lib/crypto` in a slot as in production: with all other built-in modules, real
+//! timers and compiled bytecode.
 
 use super::{answer, compiled, module};
 use crate::js::lib::crypto::cases::{CASES, PRELUDE, vectors};
@@ -31,12 +31,12 @@ async fn run(source: String) {
 }
 
 #[tokio::test]
-async fn web_globals_behave_in_a_slot_as_their_standards_say() {
+async fn web_globals_conform_to_their_standards_in_a_slot() {
     run(include_str!("../lib/web/tests/web.js").to_owned() + RUN).await;
 }
 
 #[tokio::test]
-async fn cryptography_behaves_in_a_slot_as_its_standards_say() {
+async fn cryptography_conforms_to_its_standards_in_a_slot() {
     let mut source = format!(
         "import * as c from 'dgate/crypto';\n{PRELUDE}{}const cases = {{\n",
         vectors()

@@ -2,83 +2,79 @@
 //
 // One ambient file: it declares the modules "dgate", "dgate/state", "dgate/cache", "dgate/secrets",
 // "dgate/crypto" and "dgate/test", and the web globals that exist in a module. Use it without the DOM
-// library and without @types/node, so that what does not exist is an error in the editor too:
+// library and without @types/node, so that the editor reports APIs that modules do not have:
 //
 //   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2023"], "types": [],
 //                          "module": "esnext", "moduleResolution": "bundler" } }
 //
 // The ES library itself declares `Intl`, which modules do not have.
-// Durations are texts such as "250ms", "5s" or "1m30s". Times without a unit are milliseconds.
+// Durations are strings such as "250ms", "5s" or "1m30s". Times without a unit are milliseconds.
 
-/** Hooks and what they are given. */
+/** Hooks and their context. */
 declare module "dgate" {
-  /** A value or a promise of it: every hook may be `async`. */
+  /** A value or a promise of it. Every hook can be `async`. */
   export type MaybePromise<T> = T | Promise<T>;
 
-  /** A duration with its unit: "250ms", "5s", "1m30s". Units are ns, us, ms, s, m, h, d. */
+  /** A duration with its unit, such as "250ms", "5s" or "1m30s". Units are ns, us, ms, s, m, h, d. */
   export type Duration = `${number}${"ns" | "us" | "ms" | "s" | "m" | "h" | "d"}${string}`;
 
-  /**
-   * One request and its response: what every hook gets, made anew for each. To hand something on to a later
-   * hook use `state`.
-   */
+  /** The context of a request, which each hook gets. Use `state` to pass values to later hooks. */
   export interface Context {
-    /** The request id, as in `X-Request-Id`, in the logs and in problem documents. */
+    /** The request id, as in `X-Request-Id`, the log and error responses. */
     readonly id: string;
     /**
-     * The request, as the next hook or the upstream will get it. Its headers are mutable; for another
-     * method, URL or body assign or return a new `Request`: `new Request(url, ctx.request)` keeps the rest.
+     * The request, as the next hook or the upstream gets it. Its headers are mutable. To change the method, URL or
+     * body, assign or return a new `Request`: `new Request(url, ctx.request)` keeps the rest.
      *
-     * The body streams past a module that does not read it. A body that was only read still reaches the
-     * upstream. Above the route's `max_body` reading rejects, and the client gets 413. It is there in
-     * `requestModifier` and `requestHandler`; later hooks see the request without it.
+     * The body is available in `requestModifier` and `requestHandler`. If you only read it, the upstream still gets
+     * it. Above `proxy.limits.max_buffered_body`, reading it as a whole fails and the client gets 413.
      *
-     * A new request keeps the client's host unless it sets `host`, and `X-Forwarded-*`, `X-Request-Id` and the
-     * trace headers unless it sets its own. The upstream is chosen by the service, not by the host of the URL.
+     * A new request keeps the client's host, `X-Forwarded-*`, `X-Request-Id` and the trace headers, unless it sets
+     * them. The host of its URL does not select the upstream; the service does.
      */
     request: Request;
     /**
-     * The response that will be sent: in `responseModifier` only, `undefined` in every other hook. Status
-     * and headers are mutable; for another body assign or return a new `Response`.
+     * The response, in `responseModifier` only. Its status and headers are mutable. To change the body, assign or
+     * return a new `Response`.
      */
     get response(): MutableResponse;
     set response(response: Response);
-    /** The URL of `request`, parsed. Changing it changes nothing else; see `request`. */
+    /** The parsed URL of `request`. Changing it does not change the request. */
     readonly url: URL;
     /** Path parameters of the route, percent-decoded: `{id}` and `{*rest}`. */
     readonly params: Record<string, string>;
-    /** The query of `url`. */
+    /** The query parameters of `url`. */
     readonly query: URLSearchParams;
-    /** Who asks. */
+    /** The client. */
     readonly client: Client;
     readonly namespace: { readonly name: string; readonly tags: string[] };
     readonly route: { readonly name: string; readonly tags: string[]; readonly paths: string[] };
-    /** The route's service, if it has one; `urls` as they are configured, without weights. */
+    /** The service of the route, if it has one. `urls` are the configured ones, without weights. */
     readonly service?: { readonly name: string; readonly tags: string[]; readonly urls: string[] };
-    /** This module, and the revision that last wrote it. */
+    /** This module, with the revision that last changed it. */
     readonly module: { readonly name: string; readonly revision: number };
-    /** Whom an authentication plugin recognised. Absent without one. */
+    /** The authenticated consumer, if there is one. */
     readonly consumer?: Consumer;
-    /** The number of the attempt at the upstream, from 0: in `fetchUpstream` and `errorHandler`. */
+    /** The number of the attempt, from 0, in `fetchUpstream` and `errorHandler`. */
     readonly attempt: number;
     /**
-     * JSON values that all hooks of this request share, those of other modules and native plugins too. They
-     * see what is in there when the hook has ended. Empty at the start of each request.
+     * JSON values that all hooks of this request share, also those of other modules and plugins. They see your changes
+     * when your hook ends.
      */
     readonly state: Record<string, unknown>;
     /**
-     * Lets work go on after the response was sent, or the client has left, until the module's `wall` limit. Its
-     * `cpu` and `fetches` count as usual. A rejection is logged and changes nothing else.
+     * Lets work continue after the response or after a disconnect, up to the `wall` limit. The other limits apply
+     * too. A rejection is only logged.
      */
     waitUntil(work: Promise<unknown>): void;
   }
 
   export interface Client {
-    /** The client's address: the peer, or what a trusted proxy says. `null` when there is none (Unix sockets). */
+    /** The address of the client, from the connection or a trusted proxy. `null` if it is unknown. */
     readonly ip: string | null;
-    /** The port of the connection's peer. */
+    /** The port of the connection. */
     readonly port: number;
-    /** Of a TLS connection; `cert` when the client showed a certificate that the domain's `mtls` accepted. */
+    /** The TLS connection. `cert` is the client certificate, if the domain's `mtls` has accepted one. */
     readonly tls?: {
       /** For example "TLSv1.3". */
       readonly version: string;
@@ -90,16 +86,16 @@ declare module "dgate" {
   export interface Consumer {
     readonly name: string;
     readonly groups: string[];
-    /** Any JSON; what the consumer's resource says. */
+    /** The `metadata` of the consumer resource. */
     readonly metadata: unknown;
   }
 
-  /** A response in a `responseModifier`: its status can be assigned, 200 to 599, otherwise a RangeError. */
+  /** A response with a mutable status from 200 to 599. Other values throw a RangeError. */
   export interface MutableResponse extends Response {
     status: number;
   }
 
-  /** Codes of the gateway. New ones may come. */
+  /** Error codes of the gateway. Later versions can add more. */
   export type ErrorCode =
     | "bad_request"
     | "request_timeout"
@@ -119,27 +115,27 @@ declare module "dgate" {
 
   /** Why there is no response: the second argument of `errorHandler`. */
   export interface GatewayError {
-    /** What happened, as in problem documents. */
+    /** The error code, as in error responses. */
     readonly code: ErrorCode;
-    /** For logs. It may name addresses and modules: think before you send it to a client. */
+    /** A message for the log. Do not send it to clients, because it can contain internal addresses. */
     readonly message: string;
-    /** The status of the default answer: 502 for network failures, 504 for timeouts, 500 for modules. */
+    /** The status of the default response: 502 for network errors, 504 for timeouts, 500 for modules. */
     readonly status: number;
-    /** How many attempts at the upstream were made, retries included; 0 when none was. */
+    /** The number of attempts at the upstream, with retries. */
     readonly attempts: number;
     /** The upstream of the last attempt. */
     readonly upstream?: string;
-    /** What a module threw, where it was one. */
+    /** The exception of a module. */
     readonly cause?: unknown;
   }
 
   /**
-   * What a `requestHandler` may give. A `Response` is sent as it is; a string becomes text/plain, any other
-   * JSON value application/json. Functions, maps, sets and headers are no JSON.
+   * A result of a `requestHandler`. A string is sent as text/plain, other JSON values as application/json. Functions,
+   * maps, sets and headers are not allowed.
    */
   export type HandlerResult = Response | string | number | boolean | null | readonly unknown[] | JsonObject;
 
-  /** An object that `JSON.stringify` gives as it is meant. */
+  /** An object that `JSON.stringify` serializes completely. */
   export type JsonObject = object & {
     readonly bind?: never;
     readonly bodyUsed?: never;
@@ -148,32 +144,32 @@ declare module "dgate" {
   };
 
   /**
-   * Before the handler or the upstream, once for each request. Nothing: go on, with the changes made to
-   * `ctx.request`. A `Request`: go on with that one. A `Response`: answer at once; the upstream is not called,
-   * and only the response modifiers of modules listed before this one see the answer.
+   * Runs once, before the upstream. Return nothing to continue with your changes to `ctx.request`, or a `Request`
+   * that replaces it. A `Response` is sent at once, without calling the upstream. Only the response modifiers of
+   * modules listed before this one see it.
    */
   export type RequestModifier = (ctx: Context) => MaybePromise<Request | Response | void>;
 
   /**
-   * Before each attempt at the upstream, `ctx.attempt` counts from 0. A URL: the base of this attempt, the
-   * path of the request is appended. Nothing: the next module, and in the end the service's balancer, decides.
-   * A URL that is none of the service's needs a `net` permission when its address is private.
+   * Runs before each attempt; `ctx.attempt` counts from 0. Return the base URL for this attempt, to which the path of
+   * the request is appended. Return nothing to let the next module or the load balancer decide. Private addresses
+   * need a `net` permission, unless the service has the URL. Changes to `ctx.request.headers` apply to this attempt only.
    */
   export type FetchUpstream = (ctx: Context) => MaybePromise<string | URL | null | void>;
 
-  /** Instead of an upstream. The first module of the route that has one answers; giving nothing is an error. */
+  /** Runs instead of the upstream. Only the first module that has one is called. It must return a value. */
   export type RequestHandler = (ctx: Context) => MaybePromise<HandlerResult>;
 
   /**
-   * After a response arrived, also one with an error status, and after the retries. Nothing: send it with
-   * the changes made to `ctx.response`. A `Response`: send that one.
+   * Runs after retries, also for error statuses. Return nothing to send the response with your changes to
+   * `ctx.response`, or a `Response` that replaces it.
    */
   export type ResponseModifier = (ctx: Context) => MaybePromise<Response | void>;
 
   /**
-   * Instead of a response: network failure, timeout, open breaker, a module's exception or limit. Only after
-   * the retries. A `Response`: answer; no response modifier sees it. Nothing: the next module outward is
-   * asked, and in the end the problem document goes out.
+   * Runs after retries, if there is no response: network error, timeout, open circuit breaker, exception or limit of
+   * a module. Return a `Response`, which no response modifier sees, or nothing to let the next module decide. Without
+   * a response, the client gets a problem document.
    */
   export type ErrorHandler = (ctx: Context, error: GatewayError) => MaybePromise<Response | void>;
 
@@ -193,28 +189,31 @@ declare module "dgate" {
   export interface Module {
     requestModifier?: RequestModifier;
     fetchUpstream?: FetchUpstream;
-    /** Another name of `fetchUpstream`. */
+    /** Another name for `fetchUpstream`. */
     fetchUpstreamUrl?: FetchUpstream;
     requestHandler?: RequestHandler;
     responseModifier?: ResponseModifier;
     errorHandler?: ErrorHandler;
   }
 
-  /** Limits of a module, for one invocation of a hook. Reaching one is a `module_limit` error that names it. */
+  /** Limits for each call of a hook. Above a limit, the call fails with `module_limit`. */
   export interface Limits {
-    /** Time in JavaScript, added up over awaits. Default 50ms. */
+    /** CPU time of JavaScript, without waiting. Default 50ms. */
     cpu?: Duration;
-    /** Time in all, waiting included. Default 30s. */
+    /** Total time, with waiting. Default 30s. */
     wall?: Duration;
-    /** Of the runtime, in bytes or as "64MiB". Default 64MiB. */
+    /** Memory of the JavaScript engine, in bytes or as "64MiB". Default 64MiB. */
     memory?: number | `${number}${"B" | "KiB" | "MiB" | "GiB" | "KB" | "MB" | "GB"}`;
-    /** How many `fetch` calls. Default 50. */
+    /** Number of `fetch` calls. Default 50. */
     fetches?: number;
   }
 
-  /** What a module may reach. What is left out has its default; an empty list allows nothing. */
+  /** What a module can access. A missing list has its default, and an empty one allows nothing. */
   export interface Permissions {
-    /** "host" or "host:port". Default: every public address. Loopback and private ones have to be named. */
+    /**
+     * Hosts for `fetch`: "host" or "host:port". Default: every public address. Loopback and private addresses must
+     * always be listed.
+     */
     net?: string[];
     /** Names of collections. Default: those of the namespace, and public ones of others. */
     state?: string[];
@@ -222,19 +221,19 @@ declare module "dgate" {
     secrets?: string[];
   }
 
-  /** Waits. @param ms milliseconds; a value below 0 counts as 0 */
+  /** Waits. @param ms milliseconds */
   export function sleep(ms: number): Promise<void>;
 
   /**
-   * Calls `fn` until it succeeds, at most `attempts` times, and gives its value or throws its last error.
-   * Between two calls it waits a random time of up to 25, 50, 100 … milliseconds, at most 1 second.
-   * @param attempts calls in all, at least 1
+   * Calls `fn` until it succeeds, at most `attempts` times, and returns its value or throws its last error. Between
+   * calls it waits for a random time of up to 25, 50, 100 … milliseconds, at most 1 second.
+   * @param attempts total number of calls, at least 1
    * @param fn gets the number of the attempt, from 0
    */
   export function retry<T>(attempts: number, fn: (attempt: number) => MaybePromise<T>): Promise<T>;
 }
 
-/** Documents: the collections of a namespace. On the disk when a write is fulfilled, if the gateway has storage. */
+/** Documents in the collections of the namespace. A write returns when it is on disk, if the gateway has storage. */
 declare module "dgate/state" {
   import type { Duration } from "dgate";
 
@@ -246,85 +245,86 @@ declare module "dgate/state" {
   }
 
   export interface PutOptions {
-    /** Store only if the document has this version now; 0: only if there is none. Otherwise code "conflict". */
+    /**
+     * Write only if the document has this version, or with 0 only if it does not exist. Otherwise fail with
+     * "conflict".
+     */
     if_version?: number;
-    /** How long it lives. Default: the collection's `ttl`, or for ever. */
+    /** Time until it expires. Default: the `ttl` of the collection. */
     ttl?: Duration;
   }
 
   export interface ListOptions {
-    /** Only ids that begin with it. */
+    /** Only ids with this prefix. */
     prefix?: string;
-    /** At most so many. Default 100, at most 1000. */
+    /** Page size. Default 100, at most 1000. */
     limit?: number;
-    /** `next` of the page before. */
+    /** The `next` of the previous page. */
     cursor?: string | null;
   }
 
   export interface Page<T> {
-    /** In the order of their ids. */
+    /** Sorted by id. */
     readonly items: Document<T>[];
-    /** The `cursor` of the next page, or null after the last. */
+    /** The `cursor` of the next page, or null. */
     readonly next: string | null;
   }
 
   /**
-   * A collection. The type argument is what you believe is in there: a schema on the collection makes it so.
-   * Every call can reject with a {@link StateError}. Ids are 1 to 256 bytes without control characters.
+   * A collection. The type argument is not checked; set a `schema` on the collection for that. Every call can reject
+   * with a {@link StateError}. Ids have 1 to 256 bytes without control characters.
    */
   export interface Collection<T = unknown> {
     readonly name: string;
-    get(id: string): Promise<Document<T> | null>;
-    /** Creates or replaces. `data` is any JSON that the collection's schema accepts. Gives what was stored. */
+    /** `consistent` waits until this node of a cluster has every write that was acknowledged before. */
+    get(id: string, options?: { consistent?: boolean }): Promise<Document<T> | null>;
+    /** Creates or replaces a document, and returns it. `data` must match the schema of the collection. */
     put(id: string, data: T, options?: PutOptions): Promise<Document<T>>;
-    /** Does nothing when there is none. */
+    /** Deletes a document, if it exists. */
     delete(id: string): Promise<void>;
     list(options?: ListOptions): Promise<Page<T>>;
   }
 
-  /** What the calls of a collection reject with. */
+  /** An error of a collection. */
   export interface StateError extends Error {
     readonly code: StateErrorCode;
   }
 
   /**
-   * - "conflict": `if_version` does not hold
-   * - "invalid": the collection's schema, the form of the id or of `if_version`; the message names the place
-   * - "not_found": no such collection
-   * - "forbidden": not in the module's permissions, private to another namespace, or a write to another's
-   * - "too_large": above the limit of a document
-   * - "unavailable": the disk is full, read-only or has failed
+   * - "conflict": the document has another version than `if_version`
+   * - "invalid": the data does not match the schema, or the id or `if_version` is invalid
+   * - "not_found": the collection does not exist
+   * - "forbidden": missing permission, or a private or read-only collection of another namespace
+   * - "too_large": the document is too large
+   * - "unavailable": the disk is full, read-only or has failed, or a cluster has no quorum
    */
   export type StateErrorCode = "conflict" | "invalid" | "not_found" | "forbidden" | "too_large" | "unavailable";
 
   /**
-   * A collection of this namespace, or "namespace/name" for a public one of another, which can only be read.
-   * Checks nothing: a collection that does not exist rejects in its calls.
+   * A collection of this namespace, or "namespace/name" for a public one of another, which is read-only. If it does
+   * not exist, its methods fail.
    */
   export function collection<T = unknown>(name: string): Collection<T>;
 }
 
 /**
- * Values in the memory of this node, for all modules of the namespace. Bounded: what was not used for longest
- * goes first, so anything may be missing at any time. Lost at a restart, and other nodes do not see it.
+ * A cache in the memory of this gateway, for all modules of the namespace. Any value can disappear at any time: the
+ * least recently used ones are evicted first.
  */
 declare module "dgate/cache" {
   import type { Duration } from "dgate";
 
-  /** The value, or undefined when there is none, or none any more. */
+  /** The value, or undefined. */
   export function get<T = unknown>(key: string): Promise<T | undefined>;
-  /** Stores a copy of a JSON value. Without `ttl` until room is needed. Too large a value rejects with a RangeError. */
+  /** Stores a copy of a JSON value. A value that is too large fails with a RangeError. */
   export function set(key: string, value: unknown, options?: { ttl?: Duration }): Promise<void>;
   function remove(key: string): Promise<void>;
   export { remove as delete };
 }
 
-/** Secrets of the namespace, as far as the module's `permissions.secrets` name them. */
+/** Secrets of the namespace that the module's `permissions.secrets` lists. */
 declare module "dgate/secrets" {
-  /**
-   * The present value: a change is seen by the next call. Rejects with a {@link SecretError} when the secret is
-   * not there or not permitted, so that a forgotten secret is never an empty key.
-   */
+  /** The current value. Fails with a {@link SecretError} if the secret does not exist or is not permitted. */
   export function get(name: string): Promise<string>;
 
   export interface SecretError extends Error {
@@ -332,16 +332,16 @@ declare module "dgate/secrets" {
   }
 }
 
-/** The part of `node:crypto` that is worth having beside `crypto.subtle`: synchronous, for small data. */
+/** Synchronous functions from `node:crypto`, for small data. */
 declare module "dgate/crypto" {
-  /** Names in lower case, as in node:crypto. Any other one throws. */
+  /** Algorithm names, as in node:crypto. */
   export type HashAlgorithm = "sha1" | "sha256" | "sha384" | "sha512";
   export type Encoding = "hex" | "base64" | "base64url";
 
   export interface Hash {
-    /** Adds data; text counts as UTF-8. Throws after `digest`. */
+    /** Adds data. Text is encoded as UTF-8. Throws after `digest`. */
     update(data: string | BufferSource): this;
-    /** Ends it, once: as bytes, or as text in an encoding. */
+    /** Returns the result as bytes, or as text in an encoding. Call it once. */
     digest(): Uint8Array;
     digest(encoding: Encoding): string;
   }
@@ -350,16 +350,15 @@ declare module "dgate/crypto" {
   export function createHmac(algorithm: HashAlgorithm, key: string | BufferSource): Hash;
   /** Random bytes for keys and nonces. @param size at most 65536 */
   export function randomBytes(size: number): Uint8Array;
-  /** Compares in a time that depends on the length only. Throws a RangeError when the lengths differ. */
+  /** Compares in constant time. Throws a RangeError if the lengths differ. */
   export function timingSafeEqual(a: BufferSource, b: BufferSource): boolean;
 }
 
 /**
- * Tests of modules, run by `dgate module test`: a test file is a module named `*.test.ts` or `*.test.js`, and
- * meets the gateway's own router, hooks, retries and engine. No test reaches the network.
+ * Tests of modules, for `dgate module test`. A test file is named `*.test.ts` or `*.test.js`. Tests use real gateways
+ * and have no network access.
  *
- * What is made inside a test or a `beforeEach` (gateways, upstreams, mocks of fetch) ends with that test; what
- * is made outside lives until the end of the file. Files do not see each other.
+ * Gateways, upstreams and mocks that a test or `beforeEach` creates end with the test. Others end with the file.
  */
 declare module "dgate/test" {
   import type { Consumer, Duration, Limits, MaybePromise, Permissions } from "dgate";
@@ -368,44 +367,44 @@ declare module "dgate/test" {
   // ---- tests ----
 
   export interface TestFunction {
-    /** A test. It fails when `fn` throws, rejects, or takes longer than `timeout`, 5s if not given. */
+    /** A test. It fails if `fn` throws, rejects or takes longer than `timeout` (5s by default). */
     (name: string, fn: () => MaybePromise<unknown>, options?: { timeout?: Duration }): void;
-    /** Not run, and reported as skipped. */
+    /** Skips the test. */
     skip(name: string, fn: () => MaybePromise<unknown>): void;
-    /** Only these of the file are run. */
+    /** Runs only the tests of this file that are marked with `only`. */
     only(name: string, fn: () => MaybePromise<unknown>): void;
-    /** Reported as to be written. */
+    /** Reports a test that has to be written. */
     todo(name: string): void;
   }
 
   export interface DescribeFunction {
-    /** A group: its name goes before those of its tests. `fn` is called at once and may not be async. */
+    /** A group of tests. `fn` cannot be async. */
     (name: string, fn: () => void): void;
     skip(name: string, fn: () => void): void;
     only(name: string, fn: () => void): void;
   }
 
-  /** Tests run one after the other, in the order they are written. */
+  /** Tests run one after the other, in their order in the file. */
   export const test: TestFunction;
   /** The same as `test`. */
   export const it: TestFunction;
   export const describe: DescribeFunction;
-  /** Before each test of this group and of groups in it, outermost first. */
+  /** Runs before each test of this group and its subgroups, outermost first. */
   export function beforeEach(fn: () => MaybePromise<unknown>): void;
-  /** After each test, failed ones too, innermost first. */
+  /** Runs after each test, even if it failed, innermost first. */
   export function afterEach(fn: () => MaybePromise<unknown>): void;
 
   // ---- expectations ----
 
-  /** Begins an expectation; one that does not hold throws an error with both values. */
+  /** Checks a value. If a check fails, it throws an error with both values. */
   export function expect<T>(value: T): Expectation<T>;
 
   export interface Expectation<T> extends Matchers<void> {
     /** The opposite. */
     readonly not: Matchers<void>;
-    /** Of what the promise gives; fails when it rejects. To be awaited. */
+    /** Checks the result of a promise. Await it. */
     readonly resolves: AsyncMatchers;
-    /** Of what the promise rejects with; fails when it does not. To be awaited. */
+    /** Checks the error of a promise. Await it. */
     readonly rejects: AsyncMatchers;
   }
 
@@ -416,13 +415,13 @@ declare module "dgate/test" {
   export interface Matchers<R> {
     /** The same value, by `Object.is`. */
     toBe(expected: unknown): R;
-    /** The same structure, of any depth; properties that are undefined count as absent. */
+    /** The same structure at any depth. Undefined properties are ignored. */
     toEqual(expected: unknown): R;
-    /** An object that has at least these properties, of any depth; arrays in it as a whole. */
+    /** An object with at least these properties, at any depth. Arrays must match completely. */
     toMatchObject(expected: object): R;
-    /** A string that contains the text or matches the expression. */
+    /** A string that contains the text or matches the regular expression. */
     toMatch(expected: string | RegExp): R;
-    /** A string that contains the text, or an array or set with an element that is the same (`Object.is`). */
+    /** A string that contains the text, or an array or set with this element (`Object.is`). */
     toContain(expected: unknown): R;
     toHaveLength(expected: number): R;
     toBeInstanceOf(expected: abstract new (...args: any[]) => unknown): R;
@@ -435,11 +434,11 @@ declare module "dgate/test" {
     toBeGreaterThanOrEqual(expected: number | bigint): R;
     toBeLessThan(expected: number | bigint): R;
     toBeLessThanOrEqual(expected: number | bigint): R;
-    /** Within half of the last digit. @param digits after the point, 2 if not given */
+    /** Equal after rounding. @param digits after the decimal point, 2 by default */
     toBeCloseTo(expected: number, digits?: number): R;
     /**
-     * Of a function: it throws. After `rejects`: the promise rejects. With an error whose message contains the
-     * text or matches the expression, or that is an instance of the class.
+     * A function that throws, or after `rejects`, a promise that rejects. The message of the error contains the text
+     * or matches the regular expression, or the error is an instance of the class.
      */
     toThrow(expected?: string | RegExp | (abstract new (...args: any[]) => Error)): R;
   }
@@ -448,41 +447,41 @@ declare module "dgate/test" {
 
   export interface GatewayOptions {
     /**
-     * The modules of the route in order: files relative to the test file without extension ("./jwt-check"), or
-     * objects for a source in the test or for other fields. Siblings that they import come along.
+     * The modules of the route, in order: files relative to the test file without extension ("./jwt-check"), or
+     * objects with a source or other fields.
      */
     modules: (string | ModuleOptions)[];
-    /** Path or paths of the route. Default "/**". */
+    /** The path or paths of the route. Default "/**". */
     path?: string | string[];
-    /** The other fields of the route resource, such as `strip_path`, `methods` or `max_body`. */
+    /** Other fields of the route, such as `strip_path`, `methods` or `max_body`. */
     route?: Record<string, unknown>;
-    /** The upstream, several, or a service resource with upstreams in its `urls`. */
+    /** The upstreams, or a service resource with upstreams in its `urls`. */
     service?: Upstream | Upstream[] | ServiceOptions;
     /** Collections: names, or resources with a `schema` or `ttl`. */
     collections?: (string | { name: string; schema?: object; ttl?: Duration })[];
-    /** Secrets by name. The modules may read them, unless they have `permissions`. */
+    /** Secrets by name. Modules without `permissions` can read all of them. */
     secrets?: Record<string, string>;
     /**
-     * Of all modules that have none of their own, as their resources have them. Default: the secrets above, every
-     * address that is mocked, and the collections above.
+     * Permissions for modules that have none of their own. By default they can use all secrets, collections and mocks
+     * of the test.
      */
     permissions?: Permissions;
-    /** Of all modules that have none of their own. */
+    /** Limits for modules that have none of their own. */
     limits?: Limits;
-    /** Whom the authentication plugin of the route would have recognised. */
+    /** The consumer that requests are authenticated as. */
     consumer?: Pick<Consumer, "name"> & Partial<Consumer>;
-    /** Where requests come from, if they do not say. Default 127.0.0.1. */
+    /** The default address of clients. Default 127.0.0.1. */
     client?: { ip: string };
     /** Default "default". */
     namespace?: string;
   }
 
   export interface ModuleOptions {
-    /** A file, as above. One of `file` and `source`. */
+    /** A file, as above. Set either `file` or `source`. */
     file?: string;
     /** TypeScript or JavaScript. */
     source?: string;
-    /** Default: the file's name without extension, or "module-0" by its place. */
+    /** Default: the name of the file, or "module-0" and so on. */
     name?: string;
     permissions?: Permissions;
     limits?: Limits;
@@ -490,7 +489,7 @@ declare module "dgate/test" {
     on_error?: "fail" | "continue";
   }
 
-  /** A service: any field of the resource, such as `retry` or `timeouts`. */
+  /** A service, with any field of the resource. */
   export interface ServiceOptions {
     urls: (Upstream | string | { url: Upstream | string; weight: number })[];
     retry?: Record<string, unknown>;
@@ -500,78 +499,77 @@ declare module "dgate/test" {
   }
 
   export interface FetchOptions extends RequestInit {
-    /** Where this request comes from. */
+    /** The address of the client. */
     client?: { ip: string };
   }
 
   export interface Gateway {
     /**
-     * Sends a request through router, hooks and retries, and gives what a client would get: also the 404 of no
-     * route and the problem document of a module that threw. A path is relative to `http://localhost`.
-     * Redirects are not followed.
+     * Sends a request and returns the response that a client would get, also for errors. Paths are relative to
+     * `http://localhost`. Redirects are not followed.
      */
     fetch(input: string | URL | Request, init?: FetchOptions): Promise<Response>;
-    /** A collection of the gateway, to prepare and to look at documents. */
+    /** A collection, to write and read documents. */
     collection<T = unknown>(name: string): Collection<T>;
-    /** Waits for what modules gave to `ctx.waitUntil`. */
+    /** Waits for the work that modules passed to `ctx.waitUntil`. */
     settled(): Promise<void>;
-    /** What modules wrote to `console` and what they threw, oldest first. */
+    /** Console output and exceptions of the modules, oldest first. */
     readonly logs: readonly LogEntry[];
   }
 
   export interface LogEntry {
     readonly level: "debug" | "info" | "warn" | "error";
     readonly module: string;
-    /** As text; of an exception with its position in the TypeScript source. */
+    /** The text. For an exception, it has the position in the TypeScript source. */
     readonly message: string;
     readonly request_id?: string;
   }
 
   /**
-   * A gateway with one route. Wrong options (a module that does not compile, an unknown field) reject the first
-   * call of it, with what `dgate check` would say.
+   * A gateway with one route. If the options are invalid, its first use fails with the errors that `dgate check`
+   * would report.
    */
   export function gateway(options: GatewayOptions): Gateway;
 
-  // ---- what modules talk to ----
+  // ---- upstreams and fetch ----
 
-  /** Answers a request. When it throws, the connection breaks off without an answer. */
+  /** Handles a request. If it throws, the connection is closed without a response. */
   export type Handler = (request: Request) => MaybePromise<Response>;
 
   export interface Upstream {
-    /** Its base URL, different for each, as in `ctx.service.urls`. */
+    /** Its base URL, as in `ctx.service.urls`. */
     readonly url: string;
-    /** What it was asked, oldest first, retries too. Bodies can be read. */
+    /** The requests that it got, oldest first, with retries. You can read their bodies. */
     readonly requests: readonly Request[];
   }
 
   export interface UpstreamFunction {
-    /** An upstream. Without a handler it answers 200 with an empty body. */
+    /** An upstream. Without a handler, it responds with 200 and an empty body. */
     (handler?: Handler): Upstream;
-    /** One that takes no connection. */
+    /** An upstream that refuses connections. */
     down(): Upstream;
   }
 
   export const upstream: UpstreamFunction;
 
   export interface FetchMock {
-    /** The requests it took, oldest first. */
+    /** The requests that it got, oldest first. */
     readonly requests: readonly Request[];
-    /** Ends it early. */
+    /** Removes the mock. */
     restore(): void;
   }
 
   /**
-   * Answers the `fetch` calls of modules, as far as their `permissions` allow them. The mock that was made last wins. A call that no mock takes rejects
-   * with a TypeError that names it, and so does one whose handler throws.
-   * @param target a URL without fragment in which `*` stands for any text, or an expression on the whole URL
+   * Handles `fetch` calls of modules, if their `permissions` allow them. The newest matching mock wins. Calls without
+   * a mock fail with a TypeError, and so do those whose handler throws.
+   * @param target a URL without fragment in which `*` matches any text, or a regular expression for the whole URL
    */
   export function mockFetch(target: string | URL | RegExp, handler: Handler): FetchMock;
 }
 
 // ---------------------------------------------------------------------------------------------------------------
-// Web globals. They follow the WHATWG and W3C texts; what is not here does not exist in a module: no DOM, no Node,
-// no Blob, File, FormData, WebSocket, WebAssembly, Intl. Messages of errors are not part of the interface.
+// Web globals, as specified by WHATWG and W3C. Everything that is not listed here does not exist in modules, such as
+// the DOM, Node APIs, Blob, File, FormData, WebSocket, WebAssembly and Intl. The messages of errors can change.
 // ---------------------------------------------------------------------------------------------------------------
 
 // ---- bodies and headers ----
@@ -581,19 +579,19 @@ type BodyInit = string | BufferSource | URLSearchParams | ReadableStream<Uint8Ar
 type HeadersInit =
   Headers | Record<string, string> | Iterable<readonly [string, string]> | readonly (readonly [string, string])[];
 
-/** Header fields. Names are case-insensitive; a bad name or value is a TypeError. */
+/** Headers. Names are case-insensitive. An invalid name or value throws a TypeError. */
 interface Headers {
   append(name: string, value: string): void;
   delete(name: string): void;
-  /** All values of the name, joined by ", "; null when there is none. */
+  /** All values of the header, joined by ", ", or null. */
   get(name: string): string | null;
-  /** The values of `Set-Cookie`, which cannot be joined. */
+  /** All values of `Set-Cookie`. */
   getSetCookie(): string[];
   has(name: string): boolean;
-  /** Replaces all values of the name. */
+  /** Replaces all values of the header. */
   set(name: string, value: string): void;
   forEach(callback: (value: string, name: string, headers: Headers) => void, thisArg?: unknown): void;
-  /** Sorted, in lower case; values of a name joined, `Set-Cookie` one by one. */
+  /** Sorted by name, in lower case. Values are joined, except those of `Set-Cookie`. */
   entries(): IterableIterator<[string, string]>;
   keys(): IterableIterator<string>;
   values(): IterableIterator<string>;
@@ -601,29 +599,29 @@ interface Headers {
 }
 declare var Headers: { prototype: Headers; new (init?: HeadersInit): Headers };
 
-/** What requests and responses have in common. A body is read once: after that, reading rejects with a TypeError. */
+/** The body of a request or response. It can be read once; after that, reading fails with a TypeError. */
 interface Body {
-  /** A stream of the bytes; null when there is no body. */
+  /** The body as a stream, or null without a body. */
   readonly body: ReadableStream<Uint8Array> | null;
   readonly bodyUsed: boolean;
   arrayBuffer(): Promise<ArrayBuffer>;
   bytes(): Promise<Uint8Array>;
-  /** Rejects with a SyntaxError when it is no JSON. */
+  /** Fails with a SyntaxError for invalid JSON. */
   json(): Promise<any>;
   /** As UTF-8. */
   text(): Promise<string>;
 }
 
 interface RequestInit {
-  /** Default GET. CONNECT, TRACE and TRACK are a TypeError. */
+  /** Default GET. CONNECT, TRACE and TRACK throw a TypeError. */
   method?: string;
   headers?: HeadersInit;
-  /** A TypeError with GET and HEAD. */
+  /** Not allowed with GET and HEAD. */
   body?: BodyInit | null;
   signal?: AbortSignal | null;
-  /** Default "follow". With "manual" the answer is the redirect itself. */
+  /** Default "follow". With "manual", the response is the redirect itself. */
   redirect?: "follow" | "error" | "manual";
-  /** Taken for streams as bodies, without effect: bodies always stream. */
+  /** Accepted without effect. Bodies always stream. */
   duplex?: "half";
 }
 
@@ -632,17 +630,19 @@ interface Request extends Body {
   /** Absolute. */
   readonly url: string;
   readonly headers: Headers;
+  /** For the request of the client, it aborts when the client disconnects. */
   readonly signal: AbortSignal;
+  /** "manual" for the request of the client, and for requests that are made from it. */
   readonly redirect: "follow" | "error" | "manual";
-  /** A second request with the same body; what one of them has read is kept until the other has. */
+  /** A second request with the same body. Data that only one of them has read stays in memory. */
   clone(): Request;
 }
 declare var Request: { prototype: Request; new (input: string | URL | Request, init?: RequestInit): Request };
 
 interface ResponseInit {
-  /** 200 to 599, otherwise a RangeError. Default 200. */
+  /** From 200 to 599. Default 200. */
   status?: number;
-  /** HTTP/2 does not send it. */
+  /** Not sent over HTTP/2. */
   statusText?: string;
   headers?: HeadersInit;
 }
@@ -654,14 +654,14 @@ interface Response extends Body {
   readonly ok: boolean;
   readonly headers: Headers;
   readonly type: "default" | "basic" | "error";
-  /** Of the last redirect; empty when it does not come from `fetch`. */
+  /** The URL after redirects. Empty if the response does not come from `fetch`. */
   readonly url: string;
   readonly redirected: boolean;
   clone(): Response;
 }
 declare var Response: {
   prototype: Response;
-  /** A body with status 204, 205 or 304 is a TypeError. */
+  /** Status 204, 205 and 304 cannot have a body. An empty text counts as none. */
   new (body?: BodyInit | null, init?: ResponseInit): Response;
   error(): Response;
   /** `data` as JSON, with its content type. */
@@ -671,10 +671,9 @@ declare var Response: {
 };
 
 /**
- * Sends a request, over http or https, with a connection pool of the gateway. An error status does not reject; a
- * network failure, a bad URL, another scheme and an address that the module's `net` permission does not cover reject with a
- * TypeError, an aborted signal with its reason; that ends the reading of the body as well. Counts as one of the
- * module's `fetches`. An answer compressed by gzip or deflate comes decoded, without `Content-Encoding`.
+ * Sends a request over http or https. It fails with a TypeError for network errors, invalid URLs and addresses
+ * without a `net` permission, but not for error statuses. An aborted signal also ends the reading of the body. gzip,
+ * deflate, br and zstd are decoded when you read the body.
  */
 declare function fetch(input: string | URL | Request, init?: RequestInit): Promise<Response>;
 
@@ -691,7 +690,7 @@ interface URL {
   port: string;
   protocol: string;
   search: string;
-  /** Changing it changes the URL. */
+  /** Changes to it change the URL. */
   readonly searchParams: URLSearchParams;
   username: string;
   toString(): string;
@@ -699,7 +698,7 @@ interface URL {
 }
 declare var URL: {
   prototype: URL;
-  /** A TypeError when it cannot be parsed. */
+  /** Throws a TypeError for an invalid URL. */
   new (url: string | URL, base?: string | URL): URL;
   canParse(url: string | URL, base?: string | URL): boolean;
 };
@@ -738,18 +737,20 @@ interface TextDecoder {
   readonly encoding: string;
   readonly fatal: boolean;
   readonly ignoreBOM: boolean;
-  /** With `stream` an unfinished character waits for the next call. With `fatal` bad bytes are a TypeError. */
+  /**
+   * With `stream`, an incomplete character is kept for the next call. With `fatal`, invalid bytes throw a TypeError.
+   */
   decode(input?: BufferSource, options?: { stream?: boolean }): string;
 }
 declare var TextDecoder: {
   prototype: TextDecoder;
-  /** @param label "utf-8"; one that is not known is a RangeError */
+  /** @param label an encoding, such as "utf-8". Unknown ones throw a RangeError */
   new (label?: string, options?: { fatal?: boolean; ignoreBOM?: boolean }): TextDecoder;
 };
 
-/** Base64 to a string of bytes; an InvalidCharacterError when it is none. */
+/** Decodes Base64 to a string of bytes. Invalid input throws an InvalidCharacterError. */
 declare function atob(data: string): string;
-/** A string of bytes to base64; an InvalidCharacterError for characters beyond U+00FF. */
+/** Encodes a string of bytes as Base64. Characters above U+00FF throw an InvalidCharacterError. */
 declare function btoa(data: string): string;
 
 // ---- events and aborting ----
@@ -797,20 +798,20 @@ interface AbortSignal extends EventTarget {
 declare var AbortSignal: {
   prototype: AbortSignal;
   abort(reason?: unknown): AbortSignal;
-  /** Aborts after so many milliseconds, with a TimeoutError. */
+  /** Aborts after this time, with a TimeoutError. */
   timeout(milliseconds: number): AbortSignal;
-  /** Aborts with the first of them. */
+  /** Aborts as soon as one of them does. */
   any(signals: Iterable<AbortSignal>): AbortSignal;
 };
 
 interface AbortController {
   readonly signal: AbortSignal;
-  /** Without a reason it is an AbortError. */
+  /** The default reason is an AbortError. */
   abort(reason?: unknown): void;
 }
 declare var AbortController: { prototype: AbortController; new (): AbortController };
 
-/** An error with a name of the web platform, such as "AbortError", "TimeoutError" or "DataCloneError". */
+/** An error of a web API, with a name such as "AbortError", "TimeoutError" or "DataCloneError". */
 interface DOMException extends Error {
   readonly code: number;
 }
@@ -818,7 +819,7 @@ declare var DOMException: { prototype: DOMException; new (message?: string, name
 
 // ---- time and tasks ----
 
-/** Calls once after so many milliseconds, within the invocation's `wall` limit. What it throws is logged. */
+/** Calls a function after this many milliseconds, within the `wall` limit. Exceptions are logged. */
 declare function setTimeout<A extends unknown[]>(callback: (...args: A) => void, delay?: number, ...args: A): number;
 declare function setInterval<A extends unknown[]>(callback: (...args: A) => void, delay?: number, ...args: A): number;
 declare function clearTimeout(id: number | undefined): void;
@@ -826,18 +827,20 @@ declare function clearInterval(id: number | undefined): void;
 declare function queueMicrotask(callback: () => void): void;
 
 interface Performance {
-  /** Milliseconds since `timeOrigin`; never goes back. */
+  /** Milliseconds since `timeOrigin`. Never decreases. */
   now(): number;
   readonly timeOrigin: number;
 }
 declare var performance: Performance;
 
-/** A deep copy, with cycles, dates, maps, sets, buffers and errors. Functions and symbols are a DataCloneError. */
+/**
+ * A deep copy, also of cycles, dates, maps, sets, buffers and errors. Functions and symbols throw a DataCloneError.
+ */
 declare function structuredClone<T>(value: T, options?: { transfer?: ArrayBuffer[] }): T;
 
 // ---- console ----
 
-/** Writes to the module's log, with request id and module. Objects are written in full, up to a limit. */
+/** Writes to the log of the gateway, with the request id and the name of the module. */
 interface Console {
   debug(...data: unknown[]): void;
   error(...data: unknown[]): void;
@@ -859,7 +862,7 @@ type HashIdentifier = DigestName | { name: DigestName };
 
 interface AesGcmParams {
   name: AlgorithmName;
-  /** 12 bytes, never twice with one key. */
+  /** 12 bytes. Never use it twice with the same key. */
   iv: BufferSource;
   additionalData?: BufferSource;
   /** In bits. Default 128. */
@@ -868,11 +871,11 @@ interface AesGcmParams {
 /** For importKey. */
 interface ImportParams {
   name: AlgorithmName;
-  /** HMAC and RSA: what signatures are made with. */
+  /** HMAC and RSA: the hash of signatures. */
   hash?: HashIdentifier;
   /** ECDSA: "P-256" or "P-384". */
   namedCurve?: string;
-  /** HMAC: of the key, in bits. */
+  /** HMAC: length of the key in bits. */
   length?: number;
 }
 /** For sign and verify. */
@@ -880,7 +883,7 @@ interface SignParams {
   name: AlgorithmName;
   /** ECDSA. */
   hash?: HashIdentifier;
-  /** RSA-PSS: in bytes. */
+  /** RSA-PSS: length in bytes. */
   saltLength?: number;
 }
 
@@ -917,13 +920,13 @@ interface CryptoKeyPair {
 }
 
 /**
- * Rejects with NotSupportedError for an unknown algorithm, InvalidAccessError for a key that may not do this,
- * DataError for a bad key, OperationError when it fails, as a decryption of changed data does.
+ * Errors are NotSupportedError for an unknown algorithm, InvalidAccessError for a key that does not allow the
+ * operation, DataError for an invalid key, and OperationError for other failures, such as decrypting changed data.
  */
 interface SubtleCrypto {
   digest(algorithm: HashIdentifier, data: BufferSource): Promise<ArrayBuffer>;
   sign(algorithm: AlgorithmName | SignParams, key: CryptoKey, data: BufferSource): Promise<ArrayBuffer>;
-  /** False for a signature that does not fit, whatever is wrong with it. In constant time. */
+  /** False for an invalid signature. Takes constant time. */
   verify(
     algorithm: AlgorithmName | SignParams,
     key: CryptoKey,
@@ -946,7 +949,7 @@ interface SubtleCrypto {
     extractable: boolean,
     usages: readonly KeyUsage[],
   ): Promise<CryptoKey>;
-  /** The key has to be extractable. */
+  /** The key must be extractable. */
   exportKey(format: "jwk", key: CryptoKey): Promise<JsonWebKey>;
   exportKey(format: Exclude<KeyFormat, "jwk">, key: CryptoKey): Promise<ArrayBuffer>;
   /** AES-GCM (128 or 256 bits), HMAC. */
@@ -966,7 +969,7 @@ declare var SubtleCrypto: { prototype: SubtleCrypto };
 
 interface Crypto {
   readonly subtle: SubtleCrypto;
-  /** Fills an array of integers, up to 65536 bytes, above which it is a QuotaExceededError. */
+  /** Fills an array of integers with up to 65536 random bytes. More throw a QuotaExceededError. */
   getRandomValues<T extends ArrayBufferView>(array: T): T;
   /** Version 4. */
   randomUUID(): `${string}-${string}-${string}-${string}-${string}`;

@@ -1,4 +1,4 @@
-//! The text of a domain's pattern, and which hosts it takes.
+//! Host patterns of domains.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -7,19 +7,19 @@ use regex::Regex;
 
 use super::matcher::{self, PatternError};
 
-/// One pattern of a domain.
+/// A host pattern.
 #[derive(Debug, Clone)]
 pub struct DomainPattern {
-    /// As matched: lower case, or a regex as written.
+    /// The pattern in lower case. A regex is unchanged.
     pub(crate) text: String,
     pub(crate) kind: Kind,
 }
 
-/// In the order of precedence.
+/// The kinds of patterns in order of precedence.
 #[derive(Debug, Clone)]
 pub(crate) enum Kind {
     Exact,
-    /// The text between, and at which ends anything may stand.
+    /// The literal text, and whether there is a wildcard before and after it.
     Wildcard {
         core: String,
         before: bool,
@@ -29,10 +29,10 @@ pub(crate) enum Kind {
 }
 
 impl DomainPattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// What can't be a host or a pattern of hosts, with its column.
+    /// The pattern is invalid. The error has the column.
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         if let Some(regex) = matcher::regex_text(text) {
             let kind = Kind::Regex(matcher::compile(regex, true)?);
@@ -42,7 +42,7 @@ impl DomainPattern {
             });
         }
         if text.is_empty() {
-            return Err(PatternError::new(1, "empty pattern, `*` is any host"));
+            return Err(PatternError::new(1, "empty pattern; `*` matches any host"));
         }
         let lower = text.to_ascii_lowercase();
         if let Some(address) = ipv6(&lower) {
@@ -58,7 +58,7 @@ impl DomainPattern {
             .filter(|rest| !rest.is_empty())
             .unwrap_or(&lower);
         let core = lower.trim_matches('*');
-        // Labels may be empty only where a wildcard touches the dot.
+        // A label may be empty only next to a wildcard.
         if core.contains("..") || (core.len() == lower.len() && core.starts_with('.')) {
             let column = lower.find("..").map_or(1, |at| at + 2);
             return Err(PatternError::new(column, "empty label"));
@@ -79,12 +79,12 @@ impl DomainPattern {
         })
     }
 
-    /// The pattern in lower case (a regex: as written); equal patterns have equal texts.
+    /// The pattern in lower case. A regex is unchanged. Equal patterns have equal texts.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether the pattern takes a host as it stands in a request.
+    /// Whether the pattern matches the host of a request.
     pub fn matches(&self, host: &str) -> bool {
         self.takes(&plain(host))
     }
@@ -115,11 +115,11 @@ impl DomainPattern {
     }
 }
 
-/// A host without port, brackets and trailing dot, in lower case.
+/// Removes the port, brackets and the trailing dot of a host, and converts it to lower case.
 pub(crate) fn plain(host: &str) -> Cow<'_, str> {
     let host = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or(rest),
-        // More colons than one are an IPv6 address without brackets, which has no port.
+        // With more than one colon, this is an IPv6 address without brackets and port.
         None => match host.split_once(':') {
             Some((name, port)) if !port.contains(':') => name,
             _ => host,
@@ -144,13 +144,13 @@ fn check_characters(text: &str) -> Result<(), PatternError> {
     for (at, character) in text.chars().enumerate() {
         let problem = match character {
             'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' | '.' | '*' => continue,
-            ':' => "port or scheme in a pattern, hosts are matched without".into(),
-            '/' => "slash in a pattern, a regex begins and ends with one".into(),
-            character if character.is_whitespace() => "space in a pattern".into(),
+            ':' => "port or scheme in a host pattern; write only the host".into(),
+            '/' => "slash in a host pattern; a regex starts and ends with one".into(),
+            character if character.is_whitespace() => "space in a host pattern".into(),
             character if !character.is_ascii() => {
-                format!("`{character}` is not ASCII, clients send such names in punycode (`xn--…`)")
+                format!("`{character}` is not ASCII; use punycode (`xn--…`), as clients do")
             }
-            character => format!("`{character}` in a pattern"),
+            character => format!("invalid character `{character}`"),
         };
         return Err(PatternError::new(at + 1, problem));
     }
@@ -165,11 +165,14 @@ fn check_stars(text: &str) -> Result<(), PatternError> {
     if let Some(middle) = stars.iter().find(|at| **at != 0 && **at + 1 != text.len()) {
         return Err(PatternError::new(
             middle + 1,
-            "`*` in the middle, it stands at the start or end",
+            "`*` in the middle; it is only allowed at the start or end",
         ));
     }
     if text == "**" {
-        return Err(PatternError::new(2, "`*` twice, one is any host"));
+        return Err(PatternError::new(
+            2,
+            "`*` twice; a single `*` matches any host",
+        ));
     }
     Ok(())
 }

@@ -1,31 +1,31 @@
-//! Conditions on headers and query parameters, and the errors that patterns of all kinds share.
+//! Conditions on headers and query parameters, and the error type of all patterns.
 //!
-//! A condition is text from a route: an exact value, or `/regex/`, which is what stands between
-//! the first and the last slash, unanchored as written:
+//! A condition is an exact value or `/regex/`. The regex is the text between the first and the last slash, and is not
+//! anchored:
 //!
-//! | text | takes |
+//! | text | matches |
 //! | --- | --- |
-//! | `blue` | `blue` alone |
+//! | `blue` | only `blue` |
 //! | `/^v[12]$/` | `v1`, `v2` |
-//! | `/beta/` | whatever holds `beta` |
-//! | `//` | anything, as long as the header or parameter is there |
+//! | `/beta/` | all values that contain `beta` |
+//! | `//` | all values, if the header or parameter exists |
 //!
-//! An exact value that itself begins and ends with a slash is written as a regex: `/^\/x\/$/`.
+//! An exact value that starts and ends with a slash must be written as a regex: `/^\/x\/$/`.
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, header};
 use regex::{Regex, RegexBuilder};
 
 use super::path;
 
-/// Bytes a compiled regex may take. Enough for lists of names and for classes such as `\w`, and
-/// little enough that a repetition such as `(\w{100}){100}` is an error and not a full memory.
+/// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`, and rejects
+/// repetitions such as `(\w{100}){100}`, which would fill the memory.
 const REGEX_SIZE: usize = 1 << 20;
 
-/// What is wrong with a pattern, and where.
+/// An error in a pattern with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{problem} at column {column}")]
+#[error("column {column}: {problem}")]
 pub struct PatternError {
     column: usize,
     problem: Cow<'static, str>,
@@ -39,31 +39,31 @@ impl PatternError {
         }
     }
 
-    /// The place, in characters from 1.
+    /// The position in characters, starting at 1.
     pub fn column(&self) -> usize {
         self.column
     }
 
-    /// What is wrong, without the place.
+    /// The error without the position.
     pub fn problem(&self) -> &str {
         &self.problem
     }
 }
 
-/// One condition on a value. Two are equal if they were written alike.
+/// A condition on a value. Two conditions are equal if their texts are.
 #[derive(Debug, Clone)]
 pub enum Matcher {
-    /// This value alone.
+    /// Matches only this value.
     Exact(String),
-    /// Any value in which the regex finds something.
+    /// Matches all values in which the regex is found.
     Regex(Regex),
 }
 
 impl Matcher {
-    /// Reads `value` or `/regex/`.
+    /// Parses `value` or `/regex/`.
     ///
     /// # Errors
-    /// The regex does not parse, or takes more than 1 MiB when compiled.
+    /// The regex is invalid, or larger than 1 MiB when compiled.
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         match regex_text(text) {
             Some(regex) => compile(regex, false).map(Self::Regex),
@@ -102,20 +102,20 @@ impl PartialEq for Matcher {
 
 impl Eq for Matcher {}
 
-/// All the conditions of a route beside path and method; every one of them must hold.
+/// The conditions of a route on headers and query parameters. All of them must be met.
 #[derive(Debug, Clone, Default)]
 pub struct Matchers {
-    /// By header name. Any one of the values of a repeated header will do.
+    /// By header name. If a header is repeated, one of its values must match.
     pub headers: Vec<(HeaderName, Matcher)>,
-    /// By parameter name, case-sensitive and decoded. Any one of repeated parameters will do.
+    /// By parameter name, decoded and case-sensitive. If a parameter is repeated, one of its values must match.
     pub query: Vec<(String, Matcher)>,
 }
 
 impl Matchers {
-    /// Reads the maps `headers` and `query` of a route.
+    /// Parses the fields `headers` and `query` of a route.
     ///
     /// # Errors
-    /// Every entry that is wrong, not only the first.
+    /// All invalid entries.
     pub fn parse(
         headers: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
         query: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
@@ -127,9 +127,9 @@ impl Matchers {
             let problem = match (name.parse::<HeaderName>(), Matcher::parse(text.as_ref())) {
                 (Err(_), _) => "not a header name".to_owned(),
                 (_, Err(error)) => error.to_string(),
-                // Maps keep `X-A` and `x-a` apart, HTTP does not.
+                // YAML and JSON distinguish `X-A` and `x-a`, but HTTP does not.
                 (Ok(known), Ok(_)) if matchers.headers.iter().any(|(other, _)| *other == known) => {
-                    "given twice, header names ignore case".to_owned()
+                    "given twice; header names are case-insensitive".to_owned()
                 }
                 (Ok(known), Ok(matcher)) => {
                     matchers.headers.push((known, matcher));
@@ -160,19 +160,46 @@ impl Matchers {
         }
     }
 
-    /// How many conditions there are; more of them go first on equal paths.
+    /// Number of conditions. For equal paths, the route with more conditions has precedence.
     pub fn count(&self) -> usize {
         self.headers.len() + self.query.len()
     }
 
-    /// Whether a request meets all the conditions. The query is raw, without `?`.
+    /// Whether a request meets all conditions. `query` is the raw query string without `?`.
     pub fn matches(&self, headers: &HeaderMap, query: Option<&str>) -> bool {
-        self.headers.iter().all(|(name, matcher)| {
-            headers
-                .get_all(name)
+        let holds = |(name, matcher): &(HeaderName, Matcher)| has(headers, name, matcher);
+        self.headers.iter().all(holds) && self.matches_query(query)
+    }
+
+    /// Whether the request after a CORS preflight may meet the conditions. A preflight contains only the names of most
+    /// headers, and not even the names of some. Unless the result must be `certain`, conditions on the latter count as
+    /// met.
+    pub(crate) fn may_match(
+        &self,
+        preflight: &HeaderMap,
+        query: Option<&str>,
+        certain: bool,
+    ) -> bool {
+        const UNNAMED: [HeaderName; 3] =
+            [header::COOKIE, header::AUTHORIZATION, header::CONTENT_TYPE];
+        let named = |name: &HeaderName| {
+            let lists = preflight.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS);
+            let mut names = lists
                 .iter()
-                .any(|value| matcher.matches_bytes(value.as_bytes()))
-        }) && self.query.iter().all(|(name, matcher)| {
+                .flat_map(|l| l.as_bytes().split(|b| *b == b','));
+            names.any(|n| {
+                n.trim_ascii()
+                    .eq_ignore_ascii_case(name.as_str().as_bytes())
+            })
+        };
+        let may_hold = |(name, matcher): &(HeaderName, Matcher)| {
+            has(preflight, name, matcher) || named(name) || (!certain && UNNAMED.contains(name))
+        };
+        self.headers.iter().all(may_hold) && self.matches_query(query)
+    }
+
+    fn matches_query(&self, query: Option<&str>) -> bool {
+        self.query.iter().all(|(name, matcher)| {
             pairs(query.unwrap_or_default()).any(|(key, value)| {
                 path::decode_query(key) == name.as_str()
                     && matcher.matches(&path::decode_query(value))
@@ -180,7 +207,7 @@ impl Matchers {
         })
     }
 
-    /// What two sets of conditions have in common exactly if they are the same, in any order.
+    /// A value that is equal for two sets with the same conditions, in any order.
     pub(crate) fn identity(&self) -> Vec<(bool, String, bool, String)> {
         let entry = |is_query, name: &str, matcher: &Matcher| {
             let (is_regex, source) = matcher.source();
@@ -208,24 +235,24 @@ impl PartialEq for Matchers {
 
 impl Eq for Matchers {}
 
-/// A condition that can't be read, and which one.
+/// An invalid condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}.{name}: {problem}")]
 pub struct MatcherError {
     /// The field of the route: `headers` or `query`.
     pub field: &'static str,
-    /// The name in that map, as written.
+    /// The header or parameter name as written.
     pub name: String,
-    /// What is wrong.
+    /// The error.
     pub problem: String,
 }
 
-/// What stands between the slashes of `/regex/`.
+/// The text between the slashes of `/regex/`.
 pub(super) fn regex_text(text: &str) -> Option<&str> {
     text.strip_prefix('/')?.strip_suffix('/')
 }
 
-/// Compiles what [`regex_text`] found; columns of errors count its first slash.
+/// Compiles the result of [`regex_text`]. Columns in errors include the first slash.
 pub(super) fn compile(text: &str, ignore_case: bool) -> Result<Regex, PatternError> {
     RegexBuilder::new(text)
         .case_insensitive(ignore_case)
@@ -234,11 +261,11 @@ pub(super) fn compile(text: &str, ignore_case: bool) -> Result<Regex, PatternErr
         .build()
         .map_err(|error| match error {
             regex::Error::CompiledTooBig(_) => {
-                PatternError::new(1, "regex takes more than 1 MiB when compiled")
+                PatternError::new(1, "regex is larger than 1 MiB when compiled")
             }
             error => {
-                // The crate draws the place for people: the pattern, indented by four, and below
-                // it a caret. Its last line is the cause.
+                // The error text of `regex` contains the pattern, indented by four characters, a caret below the error,
+                // and the cause in the last line.
                 let drawn = error.to_string();
                 let caret = drawn
                     .lines()
@@ -251,6 +278,11 @@ pub(super) fn compile(text: &str, ignore_case: bool) -> Result<Regex, PatternErr
                 PatternError::new(column, format!("regex: {cause}"))
             }
         })
+}
+
+fn has(headers: &HeaderMap, name: &HeaderName, matcher: &Matcher) -> bool {
+    let mut values = headers.get_all(name).iter();
+    values.any(|value| matcher.matches_bytes(value.as_bytes()))
 }
 
 fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -278,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn header_matchers_take_exact_values_and_regexes() {
+    fn header_conditions_support_exact_values_and_regexes() {
         let exact = Matchers::parse([("X-Tenant", "blue")], NONE).unwrap();
         let regex = Matchers::parse([("x-version", "/^v[12]$/")], NONE).unwrap();
         for (list, expected) in [
@@ -299,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn query_matchers_see_decoded_names_and_values() {
+    fn query_conditions_use_decoded_names_and_values() {
         let exact = Matchers::parse(NONE, [("mode", "full view")]).unwrap();
         let regex = Matchers::parse(NONE, [("n", "/^[0-9]+$/")]).unwrap();
         for (query, expected) in [
@@ -327,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn all_matchers_must_hold() {
+    fn all_conditions_must_be_met() {
         let both = Matchers::parse([("x-a", "1"), ("x-b", "2")], [("c", "3")]).unwrap();
         assert_eq!(both.count(), 3);
         assert!(both.matches(&headers(&[("x-a", "1"), ("x-b", "2")]), Some("c=3")));
@@ -336,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_as_written_in_any_order() {
+    fn equality_ignores_the_order() {
         let one = Matchers::parse([("X-A", "1"), ("x-b", "/2/")], [("c", "3")]).unwrap();
         assert_eq!(
             one,
@@ -353,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_every_entry() {
+    fn reports_all_invalid_entries() {
         let errors = Matchers::parse(
             [("x a", "1"), ("x-b", "/(/"), ("X-C", "1"), ("x-c", "2")],
             [("q", "/\\w{1000}{1000}/")],
@@ -364,9 +396,9 @@ mod tests {
             told,
             [
                 "headers.x a: not a header name",
-                "headers.x-b: regex: unclosed group at column 2",
-                "headers.x-c: given twice, header names ignore case",
-                "query.q: regex takes more than 1 MiB when compiled at column 1",
+                "headers.x-b: column 2: regex: unclosed group",
+                "headers.x-c: given twice; header names are case-insensitive",
+                "query.q: column 1: regex is larger than 1 MiB when compiled",
             ]
         );
         assert_eq!(Matcher::parse("/ab[/").unwrap_err().column(), 4);

@@ -1,7 +1,8 @@
-//! What the texts in routes and domains mean: paths, hosts, conditions. They are read here so that one that is wrong
-//! is told with whatever else is wrong with its resource; the snapshot matches requests with them.
+//! Parses the patterns in routes and domains: paths, hosts and conditions. This is part of reading a resource, so that
+//! errors in patterns are reported together with all others. The snapshot uses the parsed patterns to match requests.
 
 pub mod host;
 pub mod matcher;
 pub mod path;
+pub(crate) mod reading;
 pub mod route;

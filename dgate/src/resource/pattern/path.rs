@@ -1,19 +1,19 @@
-//! Paths of requests: normalized for matching, decoded for parameters.
+//! Normalizes request paths for matching, and decodes parameters.
 //!
-//! The router matches on the normalized path only, and the upstream gets the client's own bytes
-//! (unless they held dot segments), so nothing here changes what it is given:
+//! The router uses only the normalized path, and the upstream gets the original one, so these functions do not change
+//! their input. `reading` handles paths that servers interpret differently.
 //!
-//! | the client sends | [`normalize`] | why |
+//! | request path | [`normalize`] | reason |
 //! | --- | --- | --- |
-//! | `/users/7` | borrowed | nothing to do, one pass |
+//! | `/users/7` | borrowed | already normal, found in one pass |
 //! | `/%75sers/%7Eme` | `/users/~me` | unreserved characters (RFC 3986 §6.2.2.2) |
 //! | `/m%c3%bcnchen` | `/m%C3%BCnchen` | hex digits (§6.2.2.1) |
 //! | `/a/%2e%2e/b` | `/b` | dot segments (§6.2.2.3), never above the root |
-//! | `/a%2Fb//c` | borrowed | an encoded slash separates nothing, empty segments stay |
+//! | `/a%2Fb//c` | borrowed | an encoded slash does not separate segments; the router treats repeated slashes as one |
 
 use std::borrow::Cow;
 
-/// Bytes a path may hold as they are: `pchar` of RFC 3986 §3.3 without `%`, and `/`.
+/// The bytes that a path may contain unencoded: `pchar` of RFC 3986 §3.3 without `%`, and `/`.
 const PLAIN: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
@@ -31,12 +31,13 @@ const PLAIN: [bool; 256] = {
 
 const HEX: &[u8; 16] = b"0123456789ABCDEF";
 
-/// The form of a path that routes are matched against (RFC 3986 §6.2.2).
+/// Normalizes a path for matching (RFC 3986 §6.2.2).
 ///
-/// Escapes of unreserved characters are decoded, the hex digits of the others become upper case,
-/// dot segments are removed, and bytes that no path may hold (`ü`, `{`, a space) are encoded.
-/// `%2F` stays, empty segments stay, and an escape that is none (`%zz`) stays. Normalizing twice
-/// is normalizing once. The empty path is `/`; the `*` of `OPTIONS *` is itself and no route's.
+/// Unreserved characters are decoded, hex digits of other escapes become upper case, dot segments are removed, and
+/// invalid bytes (`ü`, `{`, a space) are encoded. `%2F`, empty segments and invalid escapes (`%zz`) are kept.
+///
+/// A normalized path does not change when it is normalized again. The empty path becomes `/`. The `*` of `OPTIONS *` is
+/// kept and matches no route.
 pub fn normalize(path: &str) -> Cow<'_, str> {
     let mut before = b'/';
     let mut plain = true;
@@ -53,14 +54,24 @@ pub fn normalize(path: &str) -> Cow<'_, str> {
     Cow::Owned(rewrite(path))
 }
 
-/// Whether a path as the client sent it holds `.` or `..` segments, encoded ones too.
-///
-/// The upstream then gets the normalized path, so that nothing climbs out of a base path.
+/// Whether all servers interpret a path in the same way: it is normalized, and contains neither escapes nor `;`.
+pub(crate) fn is_plain(path: &str) -> bool {
+    let mut before = b'/';
+    for &byte in path.as_bytes() {
+        if !PLAIN[byte as usize] || byte == b';' || (byte == b'.' && before == b'/') {
+            return false;
+        }
+        before = byte;
+    }
+    path.starts_with('/')
+}
+
+/// Whether the original path contains `.` or `..` segments, which may be encoded.
 pub fn has_dot_segments(path: &str) -> bool {
     path.split('/').any(is_dot_segment)
 }
 
-/// A parameter's value, percent-decoded; bytes that are no UTF-8 become U+FFFD.
+/// Decodes the value of a parameter. Invalid UTF-8 becomes U+FFFD.
 pub fn decode(segment: &str) -> Cow<'_, str> {
     if segment.contains('%') {
         decode_with(segment, |byte| byte)
@@ -69,7 +80,7 @@ pub fn decode(segment: &str) -> Cow<'_, str> {
     }
 }
 
-/// A name or value of a query string, percent-decoded, with `+` as a space.
+/// Decodes a name or value of a query string. `+` becomes a space.
 pub fn decode_query(text: &str) -> Cow<'_, str> {
     if text.contains(['%', '+']) {
         decode_with(text, |byte| if byte == b'+' { b' ' } else { byte })
@@ -78,11 +89,11 @@ pub fn decode_query(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Appends the normalized form of text that holds no `/`; dot segments are the caller's affair.
+/// Appends the normalized form of a text without `/`. The caller handles dot segments.
 pub(super) fn push_normal(out: &mut String, text: &str) {
     let bytes = text.as_bytes();
-    // How many hex digits would complete the `%` that is no escape. Decoding `%32` in `%%32e`
-    // would make `%2e` of it, and a server behind us would see a dot that we did not.
+    // Number of hex digits that would complete an earlier, invalid `%`. Decoding `%32` in `%%32e` would create `%2e`,
+    // which the upstream would read as a dot that DGate has not checked.
     let mut missing = 0;
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
@@ -114,7 +125,7 @@ pub(super) fn push_normal(out: &mut String, text: &str) {
     }
 }
 
-/// The byte that `%XX` at this place stands for.
+/// The byte of the escape `%XX` at this position.
 pub(super) fn escape(bytes: &[u8], at: usize) -> Option<u8> {
     let [b'%', high, low, ..] = bytes.get(at..)? else {
         return None;
@@ -127,8 +138,8 @@ const fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
 }
 
-fn is_dot_segment(segment: &str) -> bool {
-    // Two dots, encoded, are six bytes.
+pub(super) fn is_dot_segment(segment: &str) -> bool {
+    // Two encoded dots have six bytes.
     if segment.is_empty() || segment.len() > 6 {
         return false;
     }
@@ -142,8 +153,8 @@ fn is_dot_segment(segment: &str) -> bool {
     left == 0 || dot(&segment[segment.len() - left..]) == Some(0)
 }
 
-/// Whether a path with escapes or dots is normalized already, so that `/a%20b` costs no
-/// allocation. May say no to odd ones (`%%32`) that stay as they are.
+/// Whether a path with escapes or dots is already normalized, so that `/a%20b` needs no allocation. The result may be
+/// `false` for unusual paths (`%%32`) that are normalized.
 fn is_normal(path: &str) -> bool {
     let bytes = path.as_bytes();
     let bytes_are = bytes
@@ -164,7 +175,7 @@ fn rewrite(path: &str) -> String {
     while let Some(segment) = segments.next() {
         let start = out.len();
         if is_dot_segment(segment) {
-            // One dot is `.` or `%2e`, every other length is that of two.
+            // A segment of length 1 or 3 is `.` or `%2e`. All others are two dots.
             if !matches!(segment.len(), 1 | 3) {
                 out.truncate(out.rfind('/').unwrap_or(0));
             }
@@ -177,7 +188,7 @@ fn rewrite(path: &str) -> String {
         push_normal(&mut out, segment);
         debug_assert!(
             !is_dot_segment(&out[start + 1..]),
-            "dots are seen before decoding"
+            "dot segments are found before decoding"
         );
     }
     out
@@ -215,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn normalizes_as_rfc_3986_says() {
+    fn normalizes_paths_as_in_rfc_3986() {
         for (sent, expected) in [
             ("/a/../b/x", "/b/x"),
             ("/b/./x", "/b/x"),
@@ -252,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_normal_is_borrowed() {
+    fn does_not_copy_normalized_paths() {
         for path in [
             "/",
             "/a/b",
@@ -270,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn sees_dot_segments_of_the_clients_path() {
+    fn finds_dot_segments() {
         for path in [
             "/.",
             "/..",
@@ -298,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn random_paths_are_normal_after_one_pass_and_hold_no_dots() {
+    fn normalizes_random_paths_in_one_pass() {
         let mut seed = 7_u64;
         let pieces = [
             "/", "/", ".", "..", "%2e", "%2E", "%", "2", "e", "%32", "%25", "%65", "a", "%2f", "ü",

@@ -1,28 +1,28 @@
-//! The text of a route's path, read into segments, and how one segment is matched.
+//! Parses the path pattern of a route into segments, and matches single segments.
 
 use smallvec::SmallVec;
 
 use super::matcher::PatternError;
 use super::path;
 
-/// Segments a pattern may have. A lookup goes one call deeper for each of them.
+/// Maximum number of segments in a pattern. A lookup recurses once per segment.
 const MAX_SEGMENTS: usize = 256;
 
-/// The path of a route.
+/// The path pattern of a route.
 ///
-/// | text | takes |
+/// | text | matches |
 /// | --- | --- |
 /// | `/users/{id}` | one segment, not empty, as parameter `id` |
 /// | `/{month}-{year}`, `/img-{id}.png` | parameters within a segment, none of them empty |
-/// | `/files/{*path}` | the rest, not empty, slashes and all, as parameter `path` |
-/// | `/v/*/x` | any one segment, not empty |
-/// | `/api/**` | `/api`, `/api/` and all below |
+/// | `/files/{*path}` | the rest with its slashes, not empty, as parameter `path` |
+/// | `/v/*/x` | any single segment, not empty |
+/// | `/api/**` | `/api`, `/api/` and everything below |
 ///
-/// Literal parts are normalized as requests are, so `/münchen` is `/m%C3%BCnchen`. Write the
-/// literal characters `{`, `}`, `*` as `%7B`, `%7D`, `%2A`. `/a` is not `/a/`.
+/// Literal parts are normalized like requests, so `/münchen` equals `/m%C3%BCnchen`. Write the literal characters `{`,
+/// `}` and `*` as `%7B`, `%7D` and `%2A`. `/a` differs from `/a/`, and `/a//b` equals `/a/b`.
 ///
-/// Of several parameters in a segment each takes as little as it can, from the left:
-/// `{a}-{b}` on `1-2-3` is `1` and `2-3`.
+/// If a segment has several parameters, each matches as little as possible, from left to right: for `{a}-{b}`, `1-2-3`
+/// gives `1` and `2-3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: String,
@@ -31,9 +31,12 @@ pub struct Pattern {
     pub(crate) names: Vec<String>,
     prefix: String,
     prefix_segments: usize,
+    /// Whether the text contains repeated slashes, which count as one. Another route may have the same path without
+    /// them.
+    pub(crate) doubled: bool,
 }
 
-/// One segment of a pattern, in the order of precedence.
+/// A segment of a pattern. The variants are in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Segment {
     Static(String),
@@ -42,23 +45,23 @@ pub(crate) enum Segment {
     Star,
 }
 
-/// What takes the remaining segments.
+/// A pattern for all remaining segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Rest {
-    /// `{*name}`, which must not be empty.
+    /// `{*name}`. It must not be empty.
     Named,
-    /// `**`, which also takes the path that ends before it.
+    /// `**`. It may be empty, so it also matches the path before it.
     Any,
 }
 
 impl Pattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// What is wrong and at which character.
+    /// The pattern is invalid. The error has the column.
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         let Some(body) = text.strip_prefix('/') else {
-            return Err(PatternError::new(1, "path does not begin with `/`"));
+            return Err(PatternError::new(1, "path must begin with `/`"));
         };
         let mut pattern = Self {
             text: text.to_owned(),
@@ -67,14 +70,20 @@ impl Pattern {
             names: Vec::new(),
             prefix: String::new(),
             prefix_segments: 0,
+            doubled: text.contains("//"),
         };
         let mut column = 2;
-        for segment in body.split('/') {
+        let mut segments = body.split('/').peekable();
+        while let Some(segment) = segments.next() {
             if pattern.rest.is_some() {
                 return Err(PatternError::new(
                     column - 1,
                     "nothing can follow `**` or a rest parameter",
                 ));
+            }
+            if segment.is_empty() && segments.peek().is_some() {
+                column += 1;
+                continue;
             }
             if pattern.segments.len() == MAX_SEGMENTS {
                 return Err(PatternError::new(column, "more than 256 segments"));
@@ -98,18 +107,18 @@ impl Pattern {
         &self.text
     }
 
-    /// The names of its parameters, in order.
+    /// The names of the parameters, in order.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str)
     }
 
-    /// The whole segments before the first parameter or wildcard, normalized: what `strip_path`
-    /// takes. `/strip/v1` of `/strip/v1/**`, all of a path without either, empty for `/{id}`.
+    /// The literal segments before the first parameter or wildcard, normalized. `strip_path` removes them. This is
+    /// `/strip/v1` for `/strip/v1/**`, the whole path if it is literal, and empty for `/{id}`.
     pub fn literal_prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// How many segments [`Pattern::literal_prefix`] has, which `strip_path` takes off.
+    /// Number of segments in [`Pattern::literal_prefix`].
     pub fn prefix_segments(&self) -> usize {
         self.prefix_segments
     }
@@ -125,12 +134,12 @@ impl Pattern {
                 return Ok(());
             }
             "." | ".." => {
-                let problem = "dot segments never match, they are removed from requests";
+                let problem = "dot segments never match, because they are removed from requests";
                 return Err(PatternError::new(column, problem));
             }
             _ => {}
         }
-        // `literals` has one more than there are parameters; those at the ends may be empty.
+        // There is one literal more than parameters. The first and the last one may be empty.
         let mut literals = vec![String::new()];
         let mut left = text;
         let column_of = |left: &str| column + text[..text.len() - left.len()].chars().count();
@@ -141,7 +150,7 @@ impl Pattern {
                 let Some(end) = left.find('}') else {
                     return Err(PatternError::new(
                         here,
-                        "brace is not closed in its segment",
+                        "brace is not closed within the segment",
                     ));
                 };
                 let name = &left[1..end];
@@ -156,7 +165,7 @@ impl Pattern {
                     return Ok(());
                 }
                 if at_last > 0 && literals[at_last].is_empty() {
-                    let problem = "two parameters need something between them";
+                    let problem = "two parameters need a literal text between them";
                     return Err(PatternError::new(here, problem));
                 }
                 self.name(name, here + 1)?;
@@ -177,18 +186,18 @@ impl Pattern {
                 continue;
             }
             let problem = match first {
-                '}' => "brace is not opened, write `%7D` for the character",
+                '}' => "brace is not opened; write `%7D` for the character",
                 '*' if left.starts_with("**") => "`**` must be a whole segment",
-                '*' => "`*` must be a whole segment, name the parameter: `{name}`",
-                '?' => "a path has no query, use the field `query`",
+                '*' => "`*` must be a whole segment; use a parameter instead: `{name}`",
+                '?' => "a path has no query; use the field `query`",
                 '#' => "a path has no fragment",
-                _ => "`%` without two hex digits, write `%25` for the character",
+                _ => "`%` without two hex digits; write `%25` for the character",
             };
             return Err(PatternError::new(here, problem));
         }
         let segment = match literals.as_slice() {
             [literal] if path::has_dot_segments(literal) => {
-                let problem = "dot segments never match, they are removed from requests";
+                let problem = "dot segments never match, because they are removed from requests";
                 return Err(PatternError::new(column, problem));
             }
             [literal] => Segment::Static(literal.clone()),
@@ -209,13 +218,13 @@ impl Pattern {
             .enumerate()
             .find(|(_, character)| !known(*character))
         {
-            let problem = format!("`{odd}` in the name of a parameter");
+            let problem = format!("invalid character `{odd}` in a parameter name");
             return Err(PatternError::new(column + at, problem));
         }
         if self.names.iter().any(|other| other == name) {
             return Err(PatternError::new(
                 column,
-                format!("parameter `{name}` is there twice"),
+                format!("parameter `{name}` appears twice"),
             ));
         }
         self.names.push(name.to_owned());
@@ -223,16 +232,21 @@ impl Pattern {
     }
 }
 
-/// A segment of literal parts and parameters; two are equal whatever their parameters are called.
+/// A segment of literal parts and parameters. Equality ignores the names of the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mixed {
-    /// One more than there are parameters, and only the first and the last may be empty.
+    /// There is one literal more than parameters. Only the first and the last one may be empty.
     literals: Vec<String>,
 }
 
 impl Mixed {
-    /// More literal characters first, then fewer parameters, then the text, so that the order
-    /// of two never depends on which was declared first.
+    /// The number of parameters in the segment.
+    pub(crate) fn parameter_count(&self) -> usize {
+        self.literals.len() - 1
+    }
+
+    /// Whether this segment has precedence over another one: more literal characters, then fewer parameters, then the
+    /// text. The order therefore does not depend on that of the declarations.
     pub(crate) fn precedes(&self, other: &Self) -> bool {
         let rank = |mixed: &Self| {
             let characters = mixed.literals.iter().map(|literal| {
@@ -244,11 +258,11 @@ impl Mixed {
         (rank(self), &self.literals) < (rank(other), &other.literals)
     }
 
-    /// Pushes the values of the parameters if the segment matches, else leaves them as they were.
+    /// Matches a segment, and appends the values of the parameters. Otherwise `values` is unchanged.
     ///
-    /// Both ends are fixed first. Between them, taking each literal where it first occurs leaves
-    /// the most for what follows, so a match is found if there is one, without going back:
-    /// the time is the length of the segment times that of the literals.
+    /// The literals at both ends are matched first. Between them, each literal is matched at its first occurrence,
+    /// which leaves the most text for the others. This finds every match without backtracking, so the time is at most
+    /// the product of both lengths.
     pub(crate) fn capture<'p>(
         &self,
         segment: &'p str,
@@ -285,7 +299,7 @@ impl Mixed {
     }
 }
 
-/// Whether cutting here would cut a `%20` in two: the literal `0` does not end it.
+/// Whether the position is inside an escape. The literal `0` must not match the end of `%20`.
 fn is_within_escape(text: &str, at: usize) -> bool {
     let begins = |back: usize| at >= back && path::escape(text.as_bytes(), at - back).is_some();
     begins(1) || begins(2)
@@ -296,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_say_what_and_where() {
+    fn errors_have_a_column() {
         for (text, column, problem) in [
             ("", 1, "begin"),
             ("users", 1, "begin"),
@@ -353,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_within_a_segment_take_as_little_as_they_can() {
+    fn parameters_within_a_segment_match_as_little_as_possible() {
         for (text, segment, expected) in [
             ("/{m}-{y}", "03-2024", Some(&["03", "2024"][..])),
             ("/{m}-{y}", "1-2-3", Some(&["1", "2-3"])),

@@ -1,9 +1,9 @@
-//! How many connections there may be, and listeners.
+//! Tests of the limits on connections and listeners.
 
 use super::*;
 
 #[tokio::test]
-async fn at_max_connections_clients_wait_in_the_queue() {
+async fn clients_wait_above_max_connections() {
     let server = Server::bounded(|_| (), Bounds::new(Some(2), None));
     let (mut a, mut b) = (server.connect().await, server.connect().await);
     assert!(a.get("/a").await.contains(" 200 ") && b.get("/b").await.contains(" 200 "));
@@ -16,14 +16,14 @@ async fn at_max_connections_clients_wait_in_the_queue() {
     );
     drop(a);
     assert!(third.answer().await.contains(" 200 "));
-    // a change of the limit wakes who waits
+    // A change of the limit wakes waiting clients.
     let mut fourth = server.connect().await;
     server.bounds.set(None, None);
     assert!(fourth.get("/d").await.contains(" 200 "));
 }
 
 #[tokio::test]
-async fn above_the_limit_of_a_client_connections_are_closed() {
+async fn closes_connections_above_the_limit_per_client() {
     let server = Server::bounded(|_| (), Bounds::new(None, Some(1)));
     let mut first = server.connect().await;
     assert!(first.get("/a").await.contains(" 200 "));
@@ -35,15 +35,15 @@ async fn above_the_limit_of_a_client_connections_are_closed() {
 }
 
 #[test]
-fn a_taken_port_is_an_error_that_names_it() {
+fn reports_ports_in_use() {
     let any = "127.0.0.1:0".parse().unwrap();
-    let one = bind(any, 1).unwrap();
-    let many = bind(any, 3).unwrap();
+    let one = bind(any, false, 1).unwrap();
+    let many = bind(any, false, 3).unwrap();
     assert_eq!(many.len(), 3);
     for listener in [&one[0], &many[0], &many[2]] {
         let addr = listener.local_addr().unwrap();
         for workers in [1, 2] {
-            let error = bind(addr, workers).unwrap_err();
+            let error = bind(addr, false, workers).unwrap_err();
             assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
             assert!(error.to_string().contains(&addr.to_string()), "{error}");
         }
@@ -51,4 +51,15 @@ fn a_taken_port_is_an_error_that_names_it() {
     let ports: Vec<_> = many.iter().map(|l| l.local_addr().unwrap()).collect();
     assert!(ports.windows(2).all(|w| w[0] == w[1]));
     assert_eq!(share(&one[0], 2).unwrap().len(), 2);
+}
+
+#[test]
+fn ipv4_and_ipv6_have_separate_listeners_on_one_port() {
+    let v4 = bind("0.0.0.0:0".parse().unwrap(), false, 2).unwrap();
+    let port = v4[0].local_addr().unwrap().port();
+    let v6 = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, port));
+    // Without IPv6, this cannot be tested.
+    if std::net::TcpListener::bind("[::1]:0").is_ok() {
+        assert_eq!(bind(v6, true, 2).unwrap().len(), 2);
+    }
 }

@@ -1,9 +1,9 @@
-//! A server that goes away: what it finishes, and what it does not wait for.
+//! Tests of the graceful shutdown.
 
 use super::*;
 
 #[tokio::test]
-async fn a_drain_ends_idle_connections_and_finishes_requests() {
+async fn shutdown_closes_idle_connections_and_finishes_requests() {
     let server = Server::start(|_| ());
     let (mut idle, mut posted) = (server.connect().await, server.connect().await);
     assert!(idle.get("/a").await.contains(" 200 "));
@@ -42,7 +42,7 @@ async fn a_drain_ends_idle_connections_and_finishes_requests() {
 }
 
 #[tokio::test]
-async fn a_drain_answers_the_first_request_of_who_was_accepted() {
+async fn shutdown_answers_the_first_request_of_accepted_connections() {
     let server = Server::start(|_| ());
     let (mut silent, mut late, mut half) = (
         server.connect().await,
@@ -66,11 +66,13 @@ async fn a_drain_answers_the_first_request_of_who_was_accepted() {
 }
 
 #[tokio::test]
-async fn a_drain_accepts_the_queue_first() {
+async fn shutdown_accepts_waiting_connections_first() {
     let drain = Drain::new();
-    let listener = bind("127.0.0.1:0".parse().unwrap(), 1).unwrap().remove(0);
+    let listener = bind("127.0.0.1:0".parse().unwrap(), false, 1)
+        .unwrap()
+        .remove(0);
     let addr = listener.local_addr().unwrap();
-    // in the queue before anybody accepts
+    // Connects before the server accepts.
     let clients: Vec<_> = (0..50)
         .map(|_| std::net::TcpStream::connect(addr).unwrap())
         .collect();
@@ -84,12 +86,12 @@ async fn a_drain_accepts_the_queue_first() {
 }
 
 #[tokio::test]
-async fn a_drain_sends_goaway_and_finishes_streams() {
+async fn shutdown_sends_goaway_and_finishes_streams() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await;
-    // GET http://a/wait on stream 1, whole
+    // GET http://a/wait on stream 1.
     c.send(b"\0\0\x0c\x01\x05\0\0\0\x01\x82\x86\x04\x05/wait\x01\x01a")
         .await;
     server.in_flight(1).await;
@@ -124,7 +126,7 @@ async fn a_drain_sends_goaway_and_finishes_streams() {
 }
 
 #[tokio::test]
-async fn a_drain_does_not_wait_for_a_silent_http2_peer() {
+async fn shutdown_does_not_wait_for_silent_http2_clients() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
@@ -135,7 +137,7 @@ async fn a_drain_does_not_wait_for_a_silent_http2_peer() {
 }
 
 #[tokio::test]
-async fn tunnels_are_told_of_a_drain_and_waited_for() {
+async fn shutdown_notifies_tunnels_and_waits_for_them() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send("GET /tunnel HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n")
@@ -159,7 +161,7 @@ async fn tunnels_are_told_of_a_drain_and_waited_for() {
 }
 
 #[tokio::test]
-async fn force_ends_what_is_left() {
+async fn forced_shutdown_ends_all_connections() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send("GET /wait HTTP/1.1\r\nhost: a\r\n\r\n").await;

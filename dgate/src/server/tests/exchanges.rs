@@ -1,4 +1,4 @@
-//! Requests and answers as a client sees them, one after the other and side by side.
+//! Tests of sequential and concurrent requests.
 
 use super::*;
 
@@ -29,10 +29,10 @@ async fn http1_and_http2_with_prior_knowledge_share_a_port() {
 }
 
 #[tokio::test]
-async fn heads_may_come_byte_by_byte() {
+async fn accepts_request_heads_byte_by_byte() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
-    // the first letters are those of the HTTP/2 preface
+    // The first letters equal those of the HTTP/2 preface.
     for byte in b"PROPFIND /slow HTTP/1.1\r\nhost: a\r\ncontent-length: 3\r\n\r\nabc" {
         c.send([*byte]).await;
         tokio::task::yield_now().await;
@@ -67,7 +67,7 @@ async fn pipelined_requests_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn early_hints_come_before_the_answer() {
+async fn early_hints_precede_the_response() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     for _ in 0..2 {
@@ -79,7 +79,7 @@ async fn early_hints_come_before_the_answer() {
         server.app.gate.add_permits(1);
         assert!(c.answer().await.ends_with("late"));
     }
-    // together with the answer
+    // The early hints arrive together with the response.
     server.app.gate.add_permits(1);
     c.send("GET /early HTTP/1.1\r\nhost: a\r\n\r\n").await;
     assert!(c.head().await.starts_with("HTTP/1.1 103 "));
@@ -87,7 +87,7 @@ async fn early_hints_come_before_the_answer() {
 }
 
 #[tokio::test]
-async fn a_panic_ends_its_connection_only() {
+async fn a_panic_ends_only_its_connection() {
     let server = Server::start(|_| ());
     let (mut bad, mut good) = (server.connect().await, server.connect().await);
     assert!(good.get("/a").await.contains(" 200 "));
@@ -102,7 +102,7 @@ async fn a_panic_ends_its_connection_only() {
 }
 
 #[tokio::test]
-async fn the_handler_is_dropped_when_the_client_goes() {
+async fn drops_the_handler_when_the_client_disconnects() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send("GET /wait HTTP/1.1\r\nhost: a\r\n\r\n").await;
@@ -112,7 +112,7 @@ async fn the_handler_is_dropped_when_the_client_goes() {
 }
 
 #[tokio::test]
-async fn http10_closes_unless_asked() {
+async fn http10_connections_close_by_default() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send("GET /a HTTP/1.0\r\nconnection: keep-alive\r\n\r\n")
@@ -123,7 +123,7 @@ async fn http10_closes_unless_asked() {
 }
 
 #[test]
-fn the_addresses_are_header_values() {
+fn addresses_are_valid_header_values() {
     let info = ConnInfo::new(
         "[::ffff:10.0.0.7]:1".parse().unwrap(),
         "127.0.0.1:8080".parse().unwrap(),
@@ -132,4 +132,34 @@ fn the_addresses_are_header_values() {
     );
     assert_eq!(info.forwarded_for(), "10.0.0.7");
     assert_eq!(info.forwarded_port(), "8080");
+}
+
+#[tokio::test]
+async fn http2_clients_get_100_continue() {
+    let server = Server::start(|_| ());
+    let mut c = server.connect().await;
+    let next_head = async |c: &mut Client| loop {
+        let mut frame = [0; 9];
+        timeout(BOUND, c.0.read_exact(&mut frame))
+            .await
+            .expect("a frame in time")
+            .unwrap();
+        let length = u32::from_be_bytes([0, frame[0], frame[1], frame[2]]);
+        let mut payload = vec![0; length as usize];
+        c.0.read_exact(&mut payload).await.unwrap();
+        if frame[3] == 1 {
+            return payload;
+        }
+    };
+    c.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+        .await;
+    // POST http://a/b with `expect: 100-continue` on stream 1.
+    let head = b"\x83\x86\x04\x02/b\x01\x01a\x0f\x14\x0c100-continue";
+    let length = u8::try_from(head.len()).unwrap();
+    c.send([&[0, 0, length, 1, 4, 0, 0, 0, 1], &head[..]].concat())
+        .await;
+    let interim = next_head(&mut c).await;
+    c.send(b"\0\0\x03\0\x01\0\0\0\x01xyz").await;
+    let last = next_head(&mut c).await;
+    assert!(interim.len() < last.len(), "{interim:?} {last:?}");
 }

@@ -1,9 +1,9 @@
-//! Requests that are refused, and how a client gets to read that.
+//! Tests of rejected requests and their responses.
 
 use super::*;
 
 #[tokio::test]
-async fn what_hyper_refuses_is_a_problem_too() {
+async fn responds_with_a_problem_document_when_hyper_rejects() {
     let server = Server::start(|_| ());
     let long = "u".repeat(100_000);
     let many: String = (0..150).map(|n| format!("x-{n}: v\r\n")).collect();
@@ -26,7 +26,7 @@ async fn what_hyper_refuses_is_a_problem_too() {
         (format!("GET / HTTP/1.1\r\n{many}\r\n"), 431),
     ];
     for (request, status) in &cases {
-        // alone, and after a request on the same connection
+        // As the only request, and after another one on the same connection.
         for path in [None, Some("/first")] {
             let mut c = server.connect().await;
             if let Some(path) = path {
@@ -35,7 +35,7 @@ async fn what_hyper_refuses_is_a_problem_too() {
             c.send(request).await;
             refused(&c.rest().await, *status);
         }
-        // and behind one
+        // Directly behind another request.
         let mut c = server.connect().await;
         c.send(format!("GET /first HTTP/1.1\r\nhost: a\r\n\r\n{request}"))
             .await;
@@ -48,7 +48,7 @@ async fn what_hyper_refuses_is_a_problem_too() {
 }
 
 #[tokio::test]
-async fn limits_below_hypers_are_the_handlers() {
+async fn limits_below_those_of_hyper_apply_in_the_handler() {
     let server = Server::start(|l| l.max_headers = 30);
     let many: String = (0..40).map(|n| format!("x-{n}: v\r\n")).collect();
     for (request, status) in [
@@ -68,7 +68,7 @@ async fn limits_below_hypers_are_the_handlers() {
         let mut c = server.connect().await;
         c.send(request).await;
         assert!(c.answer().await.starts_with(&format!("HTTP/1.1 {status} ")));
-        // answered by the handler: the connection goes on
+        // The handler has responded, so the connection stays open.
         assert!(c.get("/next").await.contains(" 200 "));
     }
     let server = Server::start(|l| l.max_headers = 200);
@@ -79,7 +79,7 @@ async fn limits_below_hypers_are_the_handlers() {
 }
 
 #[tokio::test]
-async fn an_own_error_answer_is_not_rewritten() {
+async fn keeps_error_responses_of_the_handler() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     let answer = c.get("/refuse").await;
@@ -91,7 +91,7 @@ async fn an_own_error_answer_is_not_rewritten() {
 }
 
 #[tokio::test]
-async fn an_answer_in_mid_upload_can_be_read() {
+async fn clients_can_read_responses_during_an_upload() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     let size = 1024 * 1024;
@@ -101,7 +101,7 @@ async fn an_answer_in_mid_upload_can_be_read() {
     .await;
     c.send(vec![b'x'; 100 * 1024]).await;
     server.in_flight(1).await;
-    // without a linger these writes meet a reset, and the answer is lost
+    // If the connection were closed immediately, these writes would cause a reset, and the response would be lost.
     for _ in 0..9 {
         c.send(vec![b'x'; 100 * 1024]).await;
     }
@@ -111,12 +111,15 @@ async fn an_answer_in_mid_upload_can_be_read() {
 }
 
 #[tokio::test]
-async fn a_linger_ends() {
+async fn lingering_ends() {
     let server = Server::start(|_| ());
     let mut c = server.connect().await;
     c.send("POST /refuse HTTP/1.1\r\nhost: a\r\ncontent-length: 9000000\r\n\r\nx")
         .await;
     assert!(c.answer().await.starts_with("HTTP/1.1 413 "));
-    // the client neither sends nor closes
-    server.until("closed", |s| s.app.drain.open() == 0).await;
+    // The client neither sends nor closes.
+    server.app.drain.start();
+    timeout(3 * BOUND, server.app.drain.wait_idle())
+        .await
+        .expect("closed in time");
 }

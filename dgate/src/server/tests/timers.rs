@@ -1,4 +1,4 @@
-//! What ends because it takes too long, and what does not.
+//! Tests of timeouts.
 
 use super::*;
 use std::sync::atomic::AtomicBool;
@@ -6,18 +6,18 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 #[tokio::test]
-async fn a_head_that_does_not_end_is_a_408() {
+async fn responds_with_408_to_incomplete_heads() {
     let server = Server::start(|l| l.header_timeout = Some(Duration::from_millis(150)));
     let mut c = server.connect().await;
     c.send("GET / HTTP/1.1\r\nhost: a\r\nx-ha").await;
     refused(&c.rest().await, 408);
 
-    // also when it follows a request, and when bytes keep coming
+    // Also after another request, and if bytes keep arriving.
     let mut c = server.connect().await;
     assert!(c.get("/a").await.contains(" 200 "));
     let begun = Instant::now();
     c.send("GET / HTTP/1.1\r\n").await;
-    // Not the reading of the answer itself: given up halfway, it would lose the beginning.
+    // Waits for readability instead of reading the response, because an aborted read would lose its beginning.
     while timeout(Duration::from_millis(20), c.0.readable())
         .await
         .is_err()
@@ -28,14 +28,14 @@ async fn a_head_that_does_not_end_is_a_408() {
     let answer = c.head().await;
     assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
 
-    // a preface has no answer
+    // An incomplete HTTP/2 preface gets no response.
     let mut c = server.connect().await;
     c.send("PRI *").await;
     assert_eq!(c.rest().await, "");
 }
 
 #[tokio::test]
-async fn the_head_timer_does_not_end_idle_connections_or_slow_bodies() {
+async fn header_timeout_ignores_idle_connections_and_slow_bodies() {
     let server = Server::start(|l| l.header_timeout = Some(Duration::from_millis(50)));
     let mut c = server.connect().await;
     for n in 1..=2 {
@@ -59,7 +59,7 @@ async fn the_head_timer_does_not_end_idle_connections_or_slow_bodies() {
 }
 
 #[tokio::test]
-async fn idle_connections_end() {
+async fn closes_idle_connections() {
     let idle = Duration::from_millis(200);
     let server = Server::start(|l| l.idle_timeout = Some(idle));
     let begun = Instant::now();
@@ -97,12 +97,12 @@ async fn idle_connections_end() {
 }
 
 #[tokio::test]
-async fn requests_keep_a_connection_and_it_wakes_from_its_sleep() {
+async fn requests_keep_a_connection_open() {
     let server = Server::start(|l| l.idle_timeout = Some(Duration::from_millis(600)));
     let mut c = server.connect().await;
     for n in 1..=4 {
         assert!(c.get("/a").await.ends_with(&format!("/a {n} 0")));
-        // longer than two ticks: hyper's state is gone by then
+        // Longer than two ticks, so that hyper's state is already gone.
         assert!(
             timeout(Duration::from_millis(450), c.0.read_u8())
                 .await
@@ -114,7 +114,7 @@ async fn requests_keep_a_connection_and_it_wakes_from_its_sleep() {
     assert!(c.answer().await.ends_with("/b 5 1"));
 }
 
-/// TLS over a socket without room: it takes everything, and flushes only when there is room again.
+/// TLS over a socket with a full buffer: it accepts all data, but flushes only when there is room again.
 struct Full {
     io: tokio::io::DuplexStream,
     full: Arc<AtomicBool>,
@@ -149,8 +149,14 @@ impl AsyncWrite for Full {
     }
 }
 
+impl Transport for Full {
+    fn tcp(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_the_end_of_an_answer_is_dropped_unless_it_goes_on() {
+async fn disconnects_clients_that_leave_the_end_of_a_response_unread() {
     let idle = Duration::from_secs(10);
     for reads_on in [false, true] {
         let server = Server::start(|l| l.idle_timeout = Some(idle));
@@ -172,7 +178,7 @@ async fn a_client_that_does_not_read_the_end_of_an_answer_is_dropped_unless_it_g
         }
         tokio::time::sleep(idle / 2).await;
         full.store(false, SeqCst);
-        // The next one takes longer than anybody may pause.
+        // The next request takes longer than a client may pause.
         client
             .write_all(b"GET /wait HTTP/1.1\r\nhost: a\r\n\r\n")
             .await
@@ -190,7 +196,7 @@ async fn a_client_that_does_not_read_the_end_of_an_answer_is_dropped_unless_it_g
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_dropped() {
+async fn disconnects_clients_that_do_not_read() {
     #[derive(Clone)]
     struct Flood;
     impl Handler for Flood {

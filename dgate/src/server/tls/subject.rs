@@ -1,10 +1,10 @@
-//! A distinguished name as text (RFC 4514): the last part first, `CN=client,O=Example`.
+//! Formats a distinguished name (RFC 4514), with the last part first: `CN=client,O=Example`.
 
 use std::fmt::Write as _;
 use x509_parser::der_parser::asn1_rs::Oid;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// The short names that RFC 4514 §3 lets everyone know, and the one of e-mail addresses, which is as common.
+/// The short names that RFC 4514 §3 defines, and the common one for e-mail addresses.
 const SHORT: [(&str, &str); 10] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.7", "L"),
@@ -18,7 +18,7 @@ const SHORT: [(&str, &str); 10] = [
     ("1.2.840.113549.1.9.1", "emailAddress"),
 ];
 
-/// The name as text.
+/// Formats a name.
 pub(super) fn text(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> = name
         .iter_rdn()
@@ -32,7 +32,7 @@ fn attribute(one: &AttributeTypeAndValue<'_>) -> String {
     let kind = short(one.attr_type());
     match one.as_str() {
         Ok(value) => format!("{kind}={}", escaped(value)),
-        // What is no text is written as the bytes that it is (§2.4).
+        // Values that are not text are written as hex bytes (§2.4).
         Err(_) => {
             let mut hex = format!("{kind}=#");
             for byte in one.as_slice() {
@@ -49,7 +49,7 @@ fn short(oid: &Oid<'_>) -> String {
     known.map_or(dotted, |(_, name)| (*name).to_owned())
 }
 
-/// RFC 4514 §2.4. Control characters are escaped too, so that the text is one line.
+/// Escapes a value (RFC 4514 §2.4). Control characters are escaped too, so that the result is one line.
 fn escaped(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut text = String::with_capacity(value.len());
@@ -73,7 +73,7 @@ mod tests {
     use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 
     #[test]
-    fn names_are_written_backwards_and_escaped() {
+    fn formats_names_in_reverse_order_with_escapes() {
         let mut name = DistinguishedName::new();
         name.push(DnType::CountryName, "DE");
         name.push(DnType::OrganizationName, "A, B + \"C\"");

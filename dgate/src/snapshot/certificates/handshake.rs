@@ -1,39 +1,41 @@
-//! From PEM texts to what rustls needs, and the choice among it when a client says hello.
+//! Converts PEM texts for rustls, and chooses a configuration for each ClientHello.
 //!
-//! Each domain has configurations of its own, which live as long as its certificate does: a session is resumed only
-//! where it was begun, and not under a certificate that was replaced.
+//! Each domain has its own configurations, which exist as long as its certificate. A session can therefore be resumed
+//! only for the same domain, and not after the certificate was replaced.
 
 use super::ClientAuth;
+use super::clients::Trusting;
 use crate::snapshot::Snapshot;
+use dgate_core::pem;
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{Ticketer, default_provider};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use std::sync::{Arc, LazyLock};
 
-/// One for all domains.
+/// Shared by all domains.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(default_provider()));
 
-/// Why texts do not make a certificate. The text of a key is in none of them.
+/// Why a certificate cannot be used. The messages never contain the text of a key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The certificate.
+    /// The certificate is invalid.
     #[error("{0}")]
     Certificate(String),
-    /// The key.
+    /// The key is invalid.
     #[error("{0}")]
     Key(String),
-    /// Neither: the library cannot do it.
+    /// The TLS library reported another error.
     #[error(transparent)]
     Library(#[from] rustls::Error),
 }
 
-/// A certificate, and the configuration of handshakes with it that ask clients for none.
+/// A certificate, with a configuration for handshakes without client certificates.
 #[derive(Clone, Debug)]
 pub struct Served {
     pub(crate) cert: Arc<CertifiedKey>,
@@ -41,18 +43,13 @@ pub struct Served {
 }
 
 impl Served {
-    /// Reads a PEM certificate chain and its PEM private key.
+    /// Reads a certificate chain and its private key in PEM format.
     ///
     /// # Errors
-    /// What is wrong, and with which of the two.
+    /// An error in the certificate or in the key.
     pub fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let chain = certificates(cert).map_err(TlsError::Certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| {
-            TlsError::Key(
-                "holds no PEM private key: one begins with `-----BEGIN PRIVATE KEY-----`"
-                    .to_owned(),
-            )
-        })?;
+        let chain = pem::certificates(cert).map_err(|e| TlsError::Certificate(e.to_string()))?;
+        let key = pem::private_key(key).map_err(|e| TlsError::Key(e.to_string()))?;
         Self::of(chain, key)
     }
 
@@ -61,7 +58,7 @@ impl Served {
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, TlsError> {
         if let Some(leaf) = chain.first() {
-            rustls::server::ParsedCertificate::try_from(leaf).map_err(|e| {
+            ParsedCertificate::try_from(leaf).map_err(|e| {
                 TlsError::Certificate(format!("the first certificate is not valid: {e}"))
             })?;
         }
@@ -77,20 +74,29 @@ impl Served {
         let config = config(None, Some(cert.clone()))?;
         Ok(Self { cert, config })
     }
+
+    /// Whether clients accept the certificate for this name. `*` matches one label (RFC 9525 §6.3).
+    fn is_for(&self, name: &str) -> bool {
+        let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
+        let (Some(Ok(leaf)), Ok(name)) = (leaf, ServerName::try_from(name)) else {
+            return false;
+        };
+        verify_server_name(&leaf, &name).is_ok()
+    }
 }
 
-/// What a domain with `cert` or `mtls` brings to handshakes.
+/// The TLS data of a domain with `cert` or `mtls`.
 #[derive(Debug)]
 pub struct DomainTls {
     pub(in crate::snapshot) served: Option<Served>,
     pub(in crate::snapshot) mutual: Option<Mutual>,
 }
 
-/// Handshakes that ask for a client certificate.
+/// Handshakes that request a client certificate.
 #[derive(Debug)]
 pub(in crate::snapshot) struct Mutual {
     pub(in crate::snapshot) auth: Arc<ClientAuth>,
-    /// With the domain's own certificate, if it has one.
+    /// Uses the domain's own certificate, if it has one.
     config: Arc<ServerConfig>,
 }
 
@@ -101,41 +107,50 @@ impl Mutual {
         served: Option<&Served>,
     ) -> Result<Self, String> {
         let mut roots = rustls::RootCertStore::empty();
-        for certificate in certificates(ca_cert.as_bytes())? {
+        let authorities = pem::certificates(ca_cert.as_bytes()).map_err(|e| e.to_string())?;
+        for certificate in authorities {
             roots
                 .add(certificate)
                 .map_err(|e| format!("holds a certificate that is not valid: {e}"))?;
         }
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), PROVIDER.clone());
+        let roots = Arc::new(roots);
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone());
         let verifier = if auth.required {
             verifier
         } else {
             verifier.allow_unauthenticated()
         };
-        let verifier = verifier.build().map_err(|e| e.to_string())?;
+        let chains = verifier.build().map_err(|e| e.to_string())?;
+        let verifier = Arc::new(Trusting { roots, chains });
         let cert = served.map(|s| s.cert.clone());
         let config = config(Some(verifier), cert).map_err(|e| e.to_string())?;
         Ok(Self { auth, config })
     }
 }
 
-/// How to answer a client hello.
+/// The response to a ClientHello.
 #[derive(Debug)]
 pub struct Handshake {
-    /// The configuration to go on with.
+    /// The configuration for the handshake.
     pub config: Arc<ServerConfig>,
-    /// Who asked for a client certificate.
+    /// The settings that request a client certificate.
     pub client_auth: Option<Arc<ClientAuth>>,
 }
 
 impl Snapshot {
-    /// How to answer a client that asks for `name` (empty when it names none). `None` when there is no
-    /// certificate for it.
+    /// Chooses the configuration for a client that requests `name`, which may be empty. `None` if there is no
+    /// certificate.
     pub fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
-        let found = self.certificates.find(name);
-        let served = found.and_then(|tls| tls.served.as_ref()).or(default)?;
-        let own = self.domains.find(name).and_then(|site| site.tls.as_ref());
+        let of = |tls: &Arc<DomainTls>| tls.served.as_ref().is_some_and(|s| s.is_for(name));
+        let valid = self.certificates.find_if(name, of);
+        let valid = valid.and_then(|tls| tls.served.as_ref());
+        let served = valid
+            .or_else(|| default.filter(|served| served.is_for(name)))
+            // If the certificate is for another name, the client decides whether to accept it.
+            .or_else(|| self.certificates.find(name)?.served.as_ref())
+            .or(default)?;
+        let site = self.domains.find(name).or(self.fallback.as_ref());
+        let own = site.and_then(|site| site.tls.as_ref());
         let Some((own, mutual)) = own.and_then(|tls| Some((tls, tls.mutual.as_ref()?))) else {
             return Some(Handshake {
                 config: served.config.clone(),
@@ -143,8 +158,9 @@ impl Snapshot {
             });
         };
         let mut config = mutual.config.clone();
-        if own.served.is_none() {
-            // Tickets and the cache stay the domain's: they are shared by clones.
+        let is_own = |own: &Served| Arc::ptr_eq(&own.cert, &served.cert);
+        if !own.served.as_ref().is_some_and(is_own) {
+            // Clones share the tickets and the session cache of the domain.
             Arc::make_mut(&mut config).cert_resolver = Arc::new(Only(Some(served.cert.clone())));
         }
         Some(Handshake {
@@ -166,23 +182,12 @@ fn config(
     };
     let mut config = builder.with_cert_resolver(Arc::new(Only(cert)));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // Stateless: however many clients return, and however many domains there are, it is one pair of keys each.
+    // Stateless tickets need only one pair of keys per domain, regardless of the number of clients.
     config.ticketer = Ticketer::new()?;
     Ok(Arc::new(config))
 }
 
-/// The certificates of a PEM text, at least one.
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    const HOLDS_NONE: &str =
-        "holds no PEM certificate: one begins with `-----BEGIN CERTIFICATE-----`";
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(HOLDS_NONE.to_owned()),
-    }
-}
-
-/// One certificate, whatever the name: names are looked at before.
+/// Returns one certificate for every name, because the name was checked before.
 #[derive(Debug)]
 struct Only(Option<Arc<CertifiedKey>>);
 

@@ -1,19 +1,19 @@
-//! The certificates of domains: parsed when they are written, and taken over with their TLS sessions as long as
-//! they stay what they are.
+//! Compiles the certificates of domains. Unchanged ones are reused together with their TLS sessions.
 
 use super::super::certificates::{Access, ClientAuth};
 use super::{Run, Warning};
 use crate::resource::{Domain, Key, Spec, Stored};
 use std::sync::Arc;
 
-/// What a domain's texts were compiled to.
+/// The compiled certificate of a domain.
+#[derive(Clone)]
 pub(super) struct KeptCertificate {
     stored: Arc<Stored>,
     made: Made,
     pub(super) warnings: Vec<Warning>,
 }
 
-/// What a domain adds to where its hosts lead.
+/// The result of a domain for its hosts.
 #[derive(Clone, Default)]
 pub(super) struct Made {
     pub(super) access: Option<Arc<Access>>,
@@ -31,7 +31,7 @@ impl KeptCertificate {
 }
 
 impl Run<'_> {
-    /// Compiles what a domain says of TLS. Nothing when it says nothing, or when that is wrong.
+    /// Compiles the TLS settings of a domain. The result is empty without such settings, or if they are invalid.
     pub(super) fn certificate(&mut self, key: &Key, stored: &Arc<Stored>, spec: &Domain) -> Made {
         if spec.cert.is_none() && spec.key.is_none() && spec.mtls.is_none() && !spec.redirect_https
         {
@@ -49,7 +49,7 @@ impl Run<'_> {
         let (made, warnings) = match same {
             Some((known, _)) => (known.made.clone(), known.warnings.clone()),
             None => {
-                // A renewed certificate is no reason to turn away connections that are let in already.
+                // Connections that were accepted before the renewal of a certificate stay valid.
                 let auth = before
                     .filter(|(_, old)| old.mtls == spec.mtls)
                     .and_then(|(known, _)| known.made.access.as_ref()?.client_auth.clone());
@@ -121,7 +121,7 @@ impl Run<'_> {
                 }
             }
             (Some(_), None) => {
-                let detail = "`cert` needs its `key`, and none is stored that could be kept";
+                let detail = "`cert` needs its `key`, and none is stored";
                 self.invalid(key, "/key", detail);
                 None
             }
@@ -175,7 +175,7 @@ impl Run<'_> {
     }
 }
 
-/// Whether clients will refuse a certificate because of its dates, as far as can be said now.
+/// Returns a warning if clients will reject the certificate because of its dates.
 #[cfg(feature = "tls")]
 fn validity(served: &super::super::certificates::Served) -> Option<String> {
     use time::OffsetDateTime;

@@ -1,15 +1,17 @@
-//! From a state to a snapshot: everything that needs more than one resource is checked here, and what did
-//! not change is taken over from the snapshot before, with its connections and the state of its plugins.
+//! Compiles a state to a snapshot. Validates everything that depends on more than one resource. Unchanged parts of the
+//! previous snapshot are reused, with their connections and the state of their plugins.
 
 mod certificates;
 mod consumers;
 mod modules;
 mod plugins;
+mod rollouts;
 mod routes;
 mod secrets;
 mod services;
 mod tables;
 
+use super::extractors::OfRoute;
 use super::router::Pattern;
 use super::{Route, Site, Snapshot, Table};
 use crate::config::{PluginUse, Within};
@@ -19,20 +21,23 @@ use consumers::KeptConsumers;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::plugin::{Plugged, Setup};
+use dgate_core::quota::Quota;
 use dgate_core::upstream::Via;
-use dgate_core::{Pipeline, Registry};
+use dgate_core::{Pipeline, PipelineLayer, Registry};
 use http::Method;
+pub(super) use modules::Hookless;
 use modules::KeptModules;
 pub use modules::Warning;
+pub(crate) use rollouts::Unfit;
 use routes::{Inputs, KeptRoute};
 use services::KeptService;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Global settings that are compiled into routes.
+/// The global settings that are compiled into routes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Globals {
-    /// Plugins on every route.
+    /// Plugins for every route.
     pub plugins: Vec<PluginUse>,
     /// The name in `Via`.
     pub via: Option<Via>,
@@ -41,49 +46,54 @@ pub struct Globals {
 /// Compiles states.
 #[derive(Clone)]
 pub struct Compiler {
+    /// Every plugin gets it, and a cluster connects it.
+    pub(crate) quota: Quota,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: crate::js::Engine,
     globals: Globals,
-    /// Routes that the program brings, in namespace `default`.
+    /// Routes that the program adds to namespace `default`.
     own: Vec<(Pattern, Arc<Route>)>,
-    /// Another number for other globals: routes of another generation are not taken over.
+    /// The program's layers around each attempt of a service.
+    upstream_layers: Vec<PipelineLayer>,
+    /// Changes with the global settings. Routes of another generation are not reused.
     generation: u64,
 }
 
-/// Something that does not compile.
+/// An error in the configuration.
 #[derive(Debug)]
 pub struct Problem {
-    /// Whose fault it is.
+    /// The resource with the error.
     pub key: Key,
-    /// Who else is part of it: of a conflict the other one, which may be the one that is new.
+    /// The other resource of a conflict. It may be the new one.
     pub other: Option<Key>,
-    /// JSON pointer within the resource.
+    /// JSON pointer in the resource.
     pub pointer: String,
-    /// What is wrong.
+    /// The message.
     pub detail: String,
-    /// Whether it is wrong by itself.
+    /// Whether the resource itself is invalid.
     pub kind: ProblemKind,
-    /// Where in the text that the pointer leads to.
+    /// The position within the text at the pointer.
     pub within: Option<Within>,
 }
 
-/// How a problem is answered.
+/// The kind of a problem, which determines the status of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
-    /// Wrong by itself, or refers to nothing: 422.
+    /// Invalid, or refers to a missing resource: 422.
     Invalid,
-    /// Excluded by another resource: 409.
+    /// Conflicts with another resource: 409.
     Conflict,
 }
 
-/// What the next compilation may take over.
-#[derive(Default)]
+/// The parts that the next compilation may reuse.
+#[derive(Clone, Default)]
 pub(super) struct Kept {
     generation: u64,
     tables: HashMap<String, Arc<Table>>,
     services: HashMap<String, HashMap<String, KeptService>>,
     modules: HashMap<String, KeptModules>,
+    pub(super) hookless: Vec<Hookless>,
     consumers: HashMap<String, KeptConsumers>,
     certificates: HashMap<Key, KeptCertificate>,
     routes: HashMap<String, HashMap<String, KeptRoute>>,
@@ -91,7 +101,7 @@ pub(super) struct Kept {
 }
 
 impl Compiler {
-    /// A compiler with these plugins and settings.
+    /// Creates a compiler with these plugins and settings.
     pub fn new(registry: Arc<Registry>, globals: Globals) -> Self {
         Self {
             registry,
@@ -99,14 +109,17 @@ impl Compiler {
             engine: crate::js::Engine::new(),
             globals,
             own: Vec::new(),
+            upstream_layers: Vec::new(),
+            quota: Quota::default(),
             generation: 0,
         }
     }
 
-    /// Adds a route that the program brings.
+    /// Adds a route of the program.
     pub fn own_route(&mut self, pattern: Pattern, pipeline: Pipeline) {
         let (namespace, name): (Arc<str>, Arc<str>) = ("default".into(), pattern.as_str().into());
         let mut info = RouteInfo::default();
+        info.extractors = Some(Arc::new(OfRoute::new(&pattern)));
         info.paths = vec![pattern.as_str().to_owned()];
         info.metrics = RouteMetrics::new(namespace.clone(), name.clone());
         (info.namespace, info.name) = (namespace, name);
@@ -116,18 +129,28 @@ impl Compiler {
                 info: Arc::new(info),
                 pipeline,
                 max_body: None,
+                first: Vec::new(),
+                prefixes: Arc::default(),
+                guards: None,
+                parts: super::stack::Parts::default(),
             }),
         ));
     }
 
-    /// The same with this engine for modules.
+    /// Sets the layers around each attempt of a service.
+    pub(crate) fn with_upstream_layers(mut self, layers: Vec<PipelineLayer>) -> Self {
+        self.upstream_layers = layers;
+        self
+    }
+
+    /// Sets the engine for modules.
     #[cfg(feature = "js")]
     pub fn with_engine(mut self, engine: crate::js::Engine) -> Self {
         self.engine = engine;
         self
     }
 
-    /// The plugins that resources may use.
+    /// The available plugins.
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
@@ -137,7 +160,7 @@ impl Compiler {
         &self.globals
     }
 
-    /// The same with other global settings.
+    /// A copy with other global settings.
     pub fn with_globals(&self, globals: Globals) -> Self {
         Self {
             globals,
@@ -149,16 +172,24 @@ impl Compiler {
     /// Compiles a state.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// All errors in the state.
     pub fn compile(
         &self,
         state: &State,
         previous: Option<&Snapshot>,
     ) -> Result<Snapshot, Vec<Problem>> {
+        let reusable = previous.map(|previous| previous.reusable_for(state));
+        let mut snapshot = self.run(state, reusable.as_deref())?;
+        self.add_candidates(&mut snapshot, state, previous);
+        Ok(snapshot)
+    }
+
+    /// Compiles the resources of a state, without its rollouts.
+    fn run(&self, state: &State, old: Option<&Kept>) -> Result<Snapshot, Vec<Problem>> {
         let mut run = Run {
             compiler: self,
             state,
-            old: previous.map(|p| &p.kept),
+            old,
             kept: Kept {
                 generation: self.generation,
                 ..Kept::default()
@@ -178,27 +209,30 @@ impl Compiler {
 }
 
 impl Kept {
-    /// What looks wrong in the compiled modules, in certificates and in routes.
+    /// Warnings about compiled modules, certificates, routes and services.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &Warning> {
         let modules = self.modules.values().flat_map(|m| &m.warnings);
         let routes = self.routes.values().flat_map(|routes| routes.values());
+        let services = self.services.values().flat_map(|all| all.values());
         modules
             .chain(self.certificates.values().flat_map(|c| &c.warnings))
+            .chain(self.hookless.iter().map(|h| &h.warning))
             .chain(routes.flat_map(|r| &r.warnings))
+            .chain(services.flat_map(|s| &s.warnings))
     }
 }
 
-/// A compiled route with what it was declared as.
+/// A compiled route with its resource.
 type Declared<'a> = (Arc<Route>, &'a resource::Route, &'a Key);
 
-/// One compilation.
+/// A single compilation.
 struct Run<'a> {
     compiler: &'a Compiler,
     state: &'a State,
     old: Option<&'a Kept>,
     kept: Kept,
     problems: Vec<Problem>,
-    /// Plugins that can't be made ready, by the place of their use: owner and number.
+    /// Plugins that cannot be created, by the owner and index of their use.
     failed: HashSet<(Option<Key>, usize)>,
 }
 
@@ -224,7 +258,7 @@ impl Run<'_> {
             let Spec::Route(spec) = &stored.spec else {
                 continue;
             };
-            // One that does not compile keeps its paths, whose own mistakes and conflicts are found below.
+            // A route that does not compile keeps its paths, so that errors and conflicts in them are found too.
             let route = self.route(key, stored, spec, &global);
             let route = route.unwrap_or_else(|| Arc::new(Route::placeholder()));
             tables
@@ -240,16 +274,21 @@ impl Run<'_> {
             tables.entry("default").or_default();
         }
         for (namespace, routes) in tables {
-            self.table(namespace, routes);
+            self.table(namespace, routes, &global);
         }
         let domains = self.domains()?;
         Some(Snapshot {
             revision: self.state.revision(),
             domains: domains.sites,
-            fallback: self.kept.tables.get("default").cloned().map(Site::of),
+            fallback: self.kept.tables.get("default").map(|table| Site {
+                access: domains.fallback.access,
+                #[cfg(feature = "tls")]
+                tls: domains.fallback.tls,
+                ..Site::of(table.clone())
+            }),
             #[cfg(feature = "tls")]
             certificates: domains.certificates,
-            kept: Kept::default(),
+            ..Snapshot::default()
         })
     }
 
@@ -274,7 +313,7 @@ impl Run<'_> {
         self.problem(key, pointer, detail, ProblemKind::Invalid);
     }
 
-    /// Two that exclude each other by what is at `pointer` in both.
+    /// Reports a conflict between the values at `pointer` in two resources.
     fn conflict(&mut self, key: &Key, other: Key, pointer: &str, detail: String) {
         self.problem(key, pointer, detail, ProblemKind::Conflict);
         if let Some(problem) = self.problems.last_mut() {
@@ -282,8 +321,8 @@ impl Run<'_> {
         }
     }
 
-    /// The namespace of a resource. One that is missing is a problem, and an empty one stands in for it, so that
-    /// everything else that is wrong is found too.
+    /// The namespace of a resource. If it does not exist, this reports a problem and returns an empty namespace, so
+    /// that other errors are found too.
     fn namespace_of(&mut self, key: &Key) -> Arc<Stored> {
         if let Some(found) = self.state.get(&Key::namespace(&key.namespace)) {
             return found.clone();

@@ -1,26 +1,60 @@
-//! Modules become hooks, a namespace at a time: they import each other. As long as none of a namespace changed,
-//! all are taken over with their runtimes.
+//! Compiles modules to hooks, one namespace at a time, because modules import each other. If no module of a namespace
+//! has changed, all are reused with their runtimes.
 
 use super::Run;
 use crate::config::nearest;
 use crate::resource::{self, Key, Kind, Stored};
-use dgate_core::Hooks;
+use dgate_core::hook::{HookSet, Hooks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A compiled module, a certificate or a route that is well-formed and looks wrong.
+/// A warning about a valid module, certificate, route or service that probably does not work as intended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// The module, the route, or the domain of the certificate.
+    /// The module, route, service, or the domain of the certificate.
     pub key: Key,
-    /// What looks wrong, after `LINE:COLUMN: ` where it has a place in the source.
+    /// The message. It starts with `LINE:COLUMN: ` if it refers to a position in the source.
     pub detail: String,
 }
 
-/// The modules of a namespace, and what they were compiled from.
+/// A module that a route lists, and that exports no hook.
+#[derive(Clone)]
+pub(crate) struct Hookless {
+    /// The warning about the route.
+    pub(crate) warning: Warning,
+    pub(crate) module: Key,
+    /// JSON pointer in the route.
+    pointer: String,
+    /// Whether another module of the route imports it. Listing it is then only needless.
+    library: bool,
+}
+
+impl Hookless {
+    /// The error for a write of the route, or else of the module. `None` if neither is written.
+    pub(crate) fn problem(&self, written: impl Fn(&Key) -> bool) -> Option<super::Problem> {
+        if self.library {
+            return None;
+        }
+        let places = [
+            (&self.warning.key, &*self.pointer),
+            (&self.module, "/source"),
+        ];
+        let (key, pointer) = places.into_iter().find(|(key, _)| written(key))?;
+        Some(super::Problem {
+            key: key.clone(),
+            other: None,
+            pointer: pointer.to_owned(),
+            detail: self.warning.detail.clone(),
+            kind: super::ProblemKind::Invalid,
+            within: None,
+        })
+    }
+}
+
+/// The modules of a namespace with the resources from which they were compiled.
 #[derive(Clone)]
 pub(super) struct KeptModules {
-    stored: Vec<Arc<Stored>>,
+    pub(super) stored: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
@@ -28,6 +62,20 @@ pub(super) struct KeptModules {
 }
 
 impl KeptModules {
+    /// The warning about a module without hooks on a route.
+    fn no_hook(&self, module: &str, route: &Key) -> Warning {
+        let detail = format!(
+            "module `{module}` exports no hook, so it does nothing on route `{}`",
+            route.name
+        );
+        #[cfg(feature = "js")]
+        let detail = format!("{detail}: {}", self.compiled.hook_hint(module));
+        Warning {
+            key: route.clone(),
+            detail,
+        }
+    }
+
     fn same(&self, stored: &[Arc<Stored>]) -> bool {
         self.stored.len() == stored.len()
             && self
@@ -79,10 +127,11 @@ impl Run<'_> {
                 _ => None,
             })
             .collect();
-        let compiled =
-            self.compiler
-                .engine
-                .compile(namespace, &sources, previous.map(|p| &p.compiled));
+        let made = self.state.get(&Key::namespace(namespace));
+        let since = made.map_or(time::OffsetDateTime::UNIX_EPOCH, |ns| ns.created_at);
+        let previous = previous.map(|p| &p.compiled);
+        let engine = &self.compiler.engine;
+        let compiled = engine.compile_since(namespace, since, &sources, previous);
         let place = |fault: &Fault| match fault.position {
             Some((line, column)) => format!("{line}:{column}: {}", fault.detail),
             None => fault.detail.clone(),
@@ -141,7 +190,7 @@ impl Run<'_> {
         None
     }
 
-    /// The modules that a route lists, outermost first. Absent when one is not there or does not compile.
+    /// The modules that a route lists, outermost first. `None` if one does not exist or does not compile.
     pub(super) fn listed(
         &mut self,
         key: &Key,
@@ -170,12 +219,20 @@ impl Run<'_> {
                     key.namespace
                 );
                 self.invalid(key, pointer, detail);
-            } else if let Some(hooks) = self
-                .kept
-                .modules
-                .get(&key.namespace)
-                .and_then(|m| m.hooks.get(name))
+            } else if let Some(modules) = self.kept.modules.get(&key.namespace)
+                && let Some(hooks) = modules.hooks.get(name)
             {
+                if hooks.points() == HookSet::NONE {
+                    self.kept.hookless.push(Hookless {
+                        warning: modules.no_hook(name, key),
+                        #[cfg(feature = "js")]
+                        library: modules.compiled.is_library_of(name, &spec.modules),
+                        #[cfg(not(feature = "js"))]
+                        library: false,
+                        module: Key::new(Kind::Module, &*key.namespace, &**name),
+                        pointer,
+                    });
+                }
                 found.push(hooks.clone());
             }
         }
@@ -190,7 +247,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_build_without_the_runtime_says_so() {
+    fn reports_a_missing_module_runtime() {
         let mut state = State::default();
         let now = time::OffsetDateTime::UNIX_EPOCH;
         let namespace = serde_json::from_value::<Namespace>(serde_json::json!({"name": "default"}));

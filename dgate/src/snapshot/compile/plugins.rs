@@ -1,4 +1,4 @@
-//! Plugins made ready for their places; one whose use did not change keeps its state.
+//! Creates the plugins for their places. If the configuration of a plugin is unchanged, it keeps its state.
 
 use super::secrets::Revealed;
 use super::{Inputs, Run};
@@ -7,7 +7,7 @@ use crate::resource::{Key, Kind, Spec};
 use dgate_core::plugin::{FieldError, Plugged, Setup};
 
 impl Run<'_> {
-    /// Makes the plugins of one place ready; those that did not change keep their state.
+    /// Creates the plugins of one place. Unchanged ones keep their state.
     pub(super) fn plugins(
         &mut self,
         owner: Option<&Key>,
@@ -40,7 +40,7 @@ impl Run<'_> {
                 None => self.plug(owner, at, usage, setup, &revealed),
             };
             if self.problems.len() > problems {
-                // Said once, however many routes it is on.
+                // Reported once, even if the plugin is on several routes.
                 self.failed.insert(slot);
             } else if let Some(plugged) = plugged {
                 let kept = (usage.clone(), plugged.clone());
@@ -51,8 +51,34 @@ impl Run<'_> {
         ready
     }
 
-    /// Makes the plugins of namespaces and services ready that no route has, so that what is wrong with them is told
-    /// when they are written.
+    /// Splits the plugins of a route, which come from these lists, into those that decide alone and all others. If
+    /// several plugins of a kind decide alone, the first one in the most specific list is used.
+    pub(super) fn first_of(
+        &self,
+        lists: &[&[PluginUse]],
+        plugins: Vec<Plugged>,
+    ) -> (Vec<Plugged>, Vec<Plugged>) {
+        let registry = &self.compiler.registry;
+        let places = lists.iter().enumerate();
+        let uses = places.flat_map(|(place, list)| list.iter().map(move |usage| (place, usage)));
+        let (mut first, mut others) = (Vec::<(usize, &str, Plugged)>::new(), Vec::new());
+        for ((place, usage), plugged) in uses.zip(plugins) {
+            if !registry.get(&usage.name).is_some_and(|p| p.decides_alone()) {
+                others.push(plugged);
+                continue;
+            }
+            match first.iter_mut().find(|(_, name, _)| *name == usage.name) {
+                Some(known) if known.0 < place => *known = (place, &usage.name, plugged),
+                Some(_) => {}
+                None => first.push((place, &usage.name, plugged)),
+            }
+        }
+        let first = first.into_iter().map(|(.., plugged)| plugged);
+        (first.collect(), others)
+    }
+
+    /// Creates plugins of namespaces and services that no route uses, so that errors in their configuration are
+    /// reported immediately.
     pub(super) fn unused_plugins(&mut self) {
         let all = self.state.of_kind(Kind::Namespace);
         for (key, stored) in all.chain(self.state.of_kind(Kind::Service)) {
@@ -71,12 +97,12 @@ impl Run<'_> {
         }
     }
 
-    /// The config of a plugin with its secrets; `None` when it waits for one.
+    /// The configuration of a plugin with its secrets. `None` if a secret may still be missing.
     fn revealed(&mut self, owner: Option<&Key>, at: usize, usage: &PluginUse) -> Option<Revealed> {
         let namespace = owner.map_or("default", |key| &key.namespace);
         let pointer = format!("/plugins/{at}/config");
         let mut revealed = self.reveal(namespace, &usage.config, &pointer);
-        // At the first start the secrets of those on every route come with the routes.
+        // At the first start, the secrets of global plugins are created together with the routes.
         let waits = owner.is_none() && self.state.of_kind(Kind::Route).next().is_none();
         if waits && !revealed.problems.is_empty() {
             return None;
@@ -89,8 +115,7 @@ impl Run<'_> {
         Some(revealed)
     }
 
-    /// The plugin whose use only has another place in its list now. Where a use stands twice, which of them it was
-    /// cannot be said.
+    /// Finds a plugin whose position in its list has changed. If the same use occurs twice, this is not possible.
     fn moved(
         &self,
         owner: Option<&Key>,
@@ -115,14 +140,14 @@ impl Run<'_> {
         setup: &Setup,
         revealed: &Revealed,
     ) -> Option<Plugged> {
-        // Global plugins belong to no resource; their problems name the configuration file's list.
+        // Global plugins belong to no resource. Their problems refer to the list in the configuration file.
         let global = Key::globals();
         let owner = owner.unwrap_or(&global);
         let pointer = format!("/plugins/{at}");
         let Some(entry) = self.compiler.registry.get(&usage.name).cloned() else {
             let known: Vec<_> = self.compiler.registry.names().collect();
             let known = if known.is_empty() {
-                "none is registered".to_owned()
+                "no plugins are registered".to_owned()
             } else {
                 format!("known ones are {}", known.join(", "))
             };
@@ -137,16 +162,18 @@ impl Run<'_> {
         let node = Node::from_json(&usage.config);
         let errors = validate_hiding(&node, entry.schema(), &pointer, &revealed.hidden);
         if errors.is_empty() {
-            return match entry.plug(usage.config.clone(), setup) {
+            let mut setup = setup.clone();
+            setup.quota = self.compiler.quota.clone();
+            return match entry.plug(usage.config.clone(), &setup) {
                 Ok(plugged) => Some(plugged),
                 Err(error) => {
                     let field = error.downcast_ref::<FieldError>();
                     let pointer = pointer + field.map_or("", FieldError::pointer);
-                    // What a plugin says may repeat any part of its config, in any form.
+                    // The plugin's message may contain any part of its configuration, in any form.
                     let detail = if revealed.hidden.is_empty() {
                         error.to_string()
                     } else {
-                        "its config is not accepted with the value of its secret".to_owned()
+                        "its config is invalid with the value of its secret".to_owned()
                     };
                     let detail = format!("plugin `{}`: {detail}", usage.name);
                     self.invalid(owner, pointer, detail);
@@ -155,7 +182,7 @@ impl Run<'_> {
             };
         }
         for error in errors {
-            // The field by its name, unless the message has it: where the config stands in a list the pointer says little.
+            // Adds the name of the field unless the message contains it, because the pointer alone is often not enough.
             let field = error.pointer.rsplit('/').next().unwrap_or_default();
             let named = error.detail.contains(&format!("`{field}`"));
             let detail = if named {
@@ -169,7 +196,7 @@ impl Run<'_> {
         None
     }
 
-    /// Keeps the plugins of a route that is taken over as it is.
+    /// Keeps the plugins of a reused route.
     pub(super) fn keep_plugins(&mut self, inputs: &Inputs) {
         let Some(old) = self.old else { return };
         for stored in [

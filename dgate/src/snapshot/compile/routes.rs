@@ -1,8 +1,9 @@
-//! Routes become stacks. One whose inputs are all the same as before is taken over as it is.
+//! Compiles routes to stacks. A route whose inputs are unchanged is reused.
 
 use super::super::Route;
+use super::super::meaning::Guards;
 use super::super::router::Pattern;
-use super::super::stack::stack;
+use super::super::stack::{self, Parts};
 use super::{Run, Warning, secrets};
 use crate::config::PluginUse;
 use crate::resource::{self, Key, Kind, Spec, Stored};
@@ -13,6 +14,13 @@ use dgate_core::metrics::RouteMetrics;
 use dgate_core::plugin::{Plugged, Setup};
 use dgate_core::{Hooks, Pipeline, Upstream};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The default of `timeouts.idle`.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The default of `timeouts.request`.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(super) struct KeptRoute {
@@ -21,7 +29,7 @@ pub(super) struct KeptRoute {
     pub(super) warnings: Vec<Warning>,
 }
 
-/// What a route was compiled from.
+/// The inputs from which a route was compiled.
 #[derive(Clone)]
 pub(super) struct Inputs {
     pub(super) route: Arc<Stored>,
@@ -30,19 +38,19 @@ pub(super) struct Inputs {
     /// The service that takes over when the circuit of `service` is open.
     pub(super) fallback: Option<Arc<Stored>>,
     pub(super) modules: Vec<Arc<dyn Hooks>>,
-    /// Those that plugins on the route may name, when one names any.
+    /// The secrets that plugins on the route may refer to. Empty if no plugin refers to any.
     secrets: Vec<Arc<Stored>>,
-    /// Those of the namespace, when a plugin of the route's looks for them.
+    /// The consumers of the namespace, if a plugin of the route needs them.
     consumers: Option<Arc<Consumers>>,
 }
 
 impl Inputs {
-    /// The plugins that are declared on the route, its namespace and its service.
+    /// The plugins of the namespace, the service and the route, in the order of the stack.
     fn plugins(&self) -> impl Iterator<Item = &PluginUse> {
         let places = [
-            Some(&self.route),
             Some(&self.namespace),
             self.service.as_ref(),
+            Some(&self.route),
         ];
         places.into_iter().flatten().flat_map(|s| match &s.spec {
             Spec::Route(route) => &*route.plugins,
@@ -58,7 +66,7 @@ impl Inputs {
             (None, None) => true,
             _ => false,
         };
-        // By address alone: the same type may have several tables of methods.
+        // Compares only the addresses, because the same type may have several vtables.
         let address = |hooks: &Arc<dyn Hooks>| Arc::as_ptr(hooks).cast::<()>();
         let modules = self.modules.iter().map(address);
         Arc::ptr_eq(&self.route, &other.route)
@@ -72,34 +80,45 @@ impl Inputs {
 }
 
 impl Route {
-    /// Stands in for a route that does not compile; a snapshot with one is never used.
+    /// Replaces a route that does not compile. A snapshot with such a route is never used.
     pub(super) fn placeholder() -> Self {
         Self {
             info: Arc::default(),
             pipeline: Pipeline::of(Handlers),
             max_body: None,
+            first: Vec::new(),
+            prefixes: Arc::default(),
+            guards: None,
+            parts: Parts::default(),
         }
     }
 }
 
-/// What the plugins that stand on a route are told of their place.
+/// The [`Setup`] for the plugins of a route.
 fn setup_of(route: &Key) -> Setup {
     Setup::new(&*route.namespace, format!("route/{}", route.name))
 }
 
-/// Parameters as other routers write them, which are plain text here.
-fn colons(key: &Key, spec: &resource::Route) -> Vec<Warning> {
+/// Warns about paths that probably have another meaning than intended: parameters in the syntax of other routers, which
+/// are plain text here, and repeated slashes.
+fn suspicious(key: &Key, spec: &resource::Route) -> Vec<Warning> {
     let segments = spec.paths.iter().flat_map(|path| path.split('/'));
     let names = segments.filter_map(|segment| segment.strip_prefix(':'));
     let is_name = |name: &&str| {
         name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
-    let warning = |name: &str| Warning {
+    let colon =
+        |name| format!("`:{name}` in a path is matched literally: did you mean `{{{name}}}`?");
+    let doubled = spec.paths.iter().filter(|path| path.contains("//"));
+    let slashes = |path| format!("repeated slashes count as one: write `{path}` without them");
+    let details = names.filter(is_name).map(colon);
+    let details = details.chain(doubled.map(slashes));
+    let warning = |detail| Warning {
         key: key.clone(),
-        detail: format!("`:{name}` in a path is just this text: did you mean `{{{name}}}`?"),
+        detail,
     };
-    names.filter(is_name).map(warning).collect()
+    details.map(warning).collect()
 }
 
 impl Run<'_> {
@@ -125,7 +144,7 @@ impl Run<'_> {
         }
         let modules = self.listed(key, spec);
         let Some(modules) = modules.filter(|_| complete) else {
-            // What else is wrong is told at the same time.
+            // Validates the plugins anyway, so that all errors are reported together.
             self.plugins(Some(key), &spec.plugins, &setup_of(key));
             return None;
         };
@@ -163,13 +182,13 @@ impl Run<'_> {
                 KeptRoute {
                     inputs,
                     route: route.clone(),
-                    warnings: colons(key, spec),
+                    warnings: suspicious(key, spec),
                 },
             );
         Some(route)
     }
 
-    /// The secrets that the plugins of a route may name.
+    /// The secrets that the plugins of a route may refer to.
     fn secrets_in(&self, inputs: &Inputs) -> Vec<Arc<Stored>> {
         let mentions = |usage: &PluginUse| secrets::mentions(&usage.config);
         let namespace = &inputs.route.spec.key().namespace;
@@ -177,14 +196,14 @@ impl Run<'_> {
             true => self.secrets_of(namespace),
             false => Vec::new(),
         };
-        // Those on every route have the secrets of namespace `default`.
+        // Global plugins use the secrets of namespace `default`.
         if self.compiler.globals.plugins.iter().any(mentions) {
             named.extend(self.secrets_of("default"));
         }
         named
     }
 
-    /// The consumers that the plugins of a route look for.
+    /// The consumers that the plugins of a route need.
     fn consumers_for(&self, inputs: &Inputs) -> Option<Arc<Consumers>> {
         let registry = &self.compiler.registry;
         let global = &self.compiler.globals.plugins;
@@ -194,8 +213,8 @@ impl Run<'_> {
         wanted.then(|| self.consumers_of(&namespace)).flatten()
     }
 
-    /// The consumers that plugins count on by name. Where a plugin is not the route's own, the route says it: what
-    /// its namespace holds decides.
+    /// Checks the consumers that plugins refer to by name. For plugins outside the route, the problem is reported at
+    /// the route, because its namespace determines the consumers.
     fn check_named_consumers(
         &mut self,
         key: &Key,
@@ -204,6 +223,9 @@ impl Run<'_> {
         plugins: &[Plugged],
     ) {
         let elsewhere = plugins.len().saturating_sub(spec.plugins.len());
+        // As written, with references to secrets instead of their values.
+        let globals = self.compiler.globals.plugins.iter();
+        let declared: Vec<_> = globals.chain(inputs.plugins()).collect();
         for (at, name) in plugins.iter().enumerate() {
             let Some(name) = &name.consumer else { continue };
             let all = inputs.consumers.as_deref();
@@ -215,15 +237,22 @@ impl Run<'_> {
                 None => String::new(),
             };
             let plugin = plugins[at].hooks.name();
+            let secret = declared
+                .get(at)
+                .is_none_or(|usage| secrets::mentions(&usage.config));
+            let consumer = match secret {
+                true => "the consumer in a secret".to_owned(),
+                false => format!("consumer `{name}`"),
+            };
             let detail = format!(
-                "plugin `{plugin}`: consumer `{name}` does not exist in namespace `{}`",
+                "plugin `{plugin}`: {consumer} does not exist in namespace `{}`",
                 key.namespace
             );
             self.invalid(key, pointer, detail);
         }
     }
 
-    /// The service that another names as its fallback; one that does not exist is said there.
+    /// The fallback service of a service. A missing one is reported at the service.
     fn fallback_of(&self, key: &Key, service: &Stored) -> Option<Arc<Stored>> {
         let Spec::Service(service) = &service.spec else {
             return None;
@@ -265,14 +294,14 @@ impl Run<'_> {
         }
         plugins.extend(self.plugins(Some(key), &spec.plugins, &setup_of(key)));
         let upstream = match service {
-            // Absent when the service itself does not compile: said there.
+            // Missing if the service does not compile, which is reported there.
             Some(service) => {
                 let kept = self.kept.services.get(ns)?.get(&service.name)?;
                 Some(kept.upstream.clone())
             }
             None => None,
         };
-        // One that can't be made ready might have been the one that answers.
+        // A plugin that could not be created may be the one that responds.
         let of_service = service.map_or(0, |service| service.plugins.len());
         let declared = namespace.plugins.len() + of_service + spec.plugins.len();
         if plugins.len() < self.compiler.globals.plugins.len() + declared {
@@ -286,7 +315,7 @@ impl Run<'_> {
             .any(|hooks| hooks.points().contains(HookSet::REQUEST_HANDLER));
         if upstream.is_none() && !handled {
             let mut detail = "the route needs a service, or a module or plugin that answers requests (`requestHandler`)".to_owned();
-            // The hook may be there under a wrong name.
+            // The hook may exist under a misspelt name.
             let warnings = self.kept.modules.get(ns).map(|m| &m.warnings);
             for warning in warnings.into_iter().flatten() {
                 if spec.modules.contains(&warning.key.name) {
@@ -296,23 +325,14 @@ impl Run<'_> {
             self.invalid(key, "", detail);
             return None;
         }
-        let strips = spec
-            .paths
-            .iter()
-            .filter_map(|p| Pattern::parse(p).ok())
-            .map(|p| {
-                if spec.strip_path {
-                    p.prefix_segments()
-                } else {
-                    0
-                }
-            });
-        let strip = strips.clone().max().unwrap_or(0);
-        if strips.clone().min() != Some(strip) && strip > 0 {
-            self.invalid(key, "/strip_path", "the paths of this route have literal prefixes of different length: make one route of each");
-            return None;
-        }
-        let for_route = |u: &Upstream| u.for_route(strip, spec.preserve_host, &spec.timeouts);
+        let prefixes = self.prefixes(key, spec)?;
+        let for_route = |u: &Upstream| {
+            let upstream = u.for_route(0, spec.preserve_host, &spec.timeouts);
+            match prefixes.is_empty() {
+                true => upstream,
+                false => upstream.strip_prefix(prefixes.clone()),
+            }
+        };
         let upstream = upstream.map(|upstream| {
             let Some(Spec::Service(other)) = inputs.fallback.as_ref().map(|s| &s.spec) else {
                 return for_route(&upstream);
@@ -329,6 +349,7 @@ impl Run<'_> {
         info.namespace_tags.clone_from(&namespace.tags);
         info.tags.clone_from(&spec.tags);
         info.paths.clone_from(&spec.paths);
+        info.max_body = spec.max_body.map(|s| s.bytes());
         info.service = spec.service.as_deref().map(Into::into);
         if let Some(Spec::Service(service)) = inputs.service.as_ref().map(|s| &s.spec) {
             info.service_tags.clone_from(&service.tags);
@@ -336,11 +357,60 @@ impl Run<'_> {
         }
         info.metrics = RouteMetrics::new(namespace_name.clone(), name.clone())
             .to_service(info.service.clone().unwrap_or_default());
+        let timeouts = [Some(&spec.timeouts), service.map(|s| &s.timeouts)];
+        let request = timeouts.into_iter().flatten().find_map(|t| t.request);
+        info.body_timeout = request.map_or(Some(BODY_TIMEOUT), |limit| limit.get().map(Into::into));
+        let idle = timeouts.into_iter().flatten().find_map(|t| t.idle);
+        info.idle_timeout = idle.map_or(Some(IDLE_TIMEOUT), |limit| limit.get().map(Into::into));
         (info.namespace, info.name) = (namespace_name, name);
+        let lists = [
+            &*self.compiler.globals.plugins,
+            &*namespace.plugins,
+            service.map_or(&[], |service| &*service.plugins),
+            &*spec.plugins,
+        ];
+        let (first, plugins) = self.first_of(&lists, plugins);
+        let plugins = [&*first, &*plugins].concat();
+        let registry = &self.compiler.registry;
+        let authenticates =
+            |p: &Plugged| registry.get(p.hooks.name()).is_some_and(|p| p.consumers());
+        let parts = Parts {
+            authenticating: plugins
+                .iter()
+                .rposition(authenticates)
+                .map_or(0, |at| at + 1),
+            plugins,
+            end: stack::end(&inputs.modules, upstream),
+        };
         Some(Arc::new(Route {
             info: Arc::new(info),
-            pipeline: stack(&plugins, &inputs.modules, upstream),
+            pipeline: stack::around(&parts.plugins, parts.end.clone()),
+            parts,
             max_body: spec.max_body.map(|s| s.bytes()),
+            first,
+            prefixes,
+            guards: Some(Guards {
+                route: inputs.route.clone(),
+                service: inputs.service.clone(),
+            }),
         }))
+    }
+
+    /// The prefixes that `strip_path` removes. Empty for paths that start with a parameter.
+    fn prefixes(&mut self, key: &Key, spec: &resource::Route) -> Option<Arc<[Box<str>]>> {
+        if !spec.strip_path {
+            return Some(Arc::default());
+        }
+        let patterns = spec.paths.iter().filter_map(|p| Pattern::parse(p).ok());
+        let prefixes: Arc<[Box<str>]> = patterns
+            .map(|p| p.literal_prefix().trim_end_matches('/').into())
+            .collect();
+        let mut lengths = prefixes.iter().map(|p| p.matches('/').count());
+        let first = lengths.next().unwrap_or(0);
+        if lengths.any(|length| length != first) {
+            self.invalid(key, "/strip_path", "the paths of this route have literal prefixes of different length: use a separate route for each path");
+            return None;
+        }
+        Some(if first == 0 { Arc::default() } else { prefixes })
     }
 }

@@ -1,5 +1,5 @@
-//! `${secret:NAME}` in configs of plugins and TLS keys of services: replaced when they are compiled, by the secret of
-//! the same namespace. What is wrong with the result is told without any text that holds one.
+//! Replaces `${secret:NAME}` in the configuration of plugins and in TLS keys of services with the secret of the same
+//! namespace. Error messages omit all texts that contain a secret.
 
 use super::Run;
 use crate::config::join;
@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 const OPENS: &str = "${secret:";
 
-/// A config with its secrets in it.
+/// A configuration with its secrets.
 pub(super) struct Revealed {
     pub(super) config: Json,
-    /// Pointers to the texts that hold some.
+    /// Pointers to the texts that contain secrets.
     pub(super) hidden: BTreeSet<String>,
-    /// What could not be replaced: pointer to it, and why.
+    /// References that could not be replaced: pointer and reason.
     pub(super) problems: Vec<(String, String)>,
 }
 
-/// Whether any text in it names a secret.
+/// Whether a configuration refers to a secret.
 pub(super) fn mentions(config: &Json) -> bool {
     match config {
         Json::String(text) => text.contains(OPENS),
@@ -55,7 +55,7 @@ impl Revealed {
         while let Some((before, after)) = rest.split_once(OPENS) {
             whole.push_str(before);
             let Some((name, after)) = after.split_once('}') else {
-                let detail = format!("`{OPENS}` has no end: write `{OPENS}NAME}}`");
+                let detail = format!("`{OPENS}` is not closed: write `{OPENS}NAME}}`");
                 self.problems.push((pointer.to_owned(), detail));
                 return whole;
             };
@@ -85,7 +85,7 @@ impl Run<'_> {
         }
     }
 
-    /// Puts the secrets of a namespace where a config, which is at `pointer`, names them.
+    /// Replaces the references in a configuration at `pointer` with the secrets of a namespace.
     pub(super) fn reveal(&self, namespace: &str, config: &Json, pointer: &str) -> Revealed {
         let mut revealed = Revealed {
             config: Json::Null,
@@ -98,7 +98,7 @@ impl Run<'_> {
         revealed
     }
 
-    /// All secrets of a namespace: what names one is compiled anew when any of them changes.
+    /// All secrets of a namespace. Resources that refer to a secret are compiled again when any of them changes.
     pub(super) fn secrets_of(&self, namespace: &str) -> Vec<Arc<Stored>> {
         let from = Key::new(Kind::Secret, namespace, "");
         self.state
@@ -110,7 +110,7 @@ impl Run<'_> {
     }
 }
 
-/// Whether two lists hold the same resources as they were written.
+/// Whether two lists contain the same resources in the same version.
 pub(super) fn same(a: &[Arc<Stored>], b: &[Arc<Stored>]) -> bool {
     a.len() == b.len() && a.iter().zip(b).all(|(a, b)| Arc::ptr_eq(a, b))
 }

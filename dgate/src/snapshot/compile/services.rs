@@ -1,18 +1,20 @@
-//! Services become upstreams, which keep their connections as long as the service stays what it is.
+//! Compiles services to upstreams. An upstream keeps its connections while its service is unchanged.
 
-use super::{Run, secrets};
-use crate::resource::{self, Key, Kind, Stored};
+use super::{Run, Warning, secrets};
+use crate::resource::{self, Key, Kind, Spec, Stored};
 use dgate_core::Upstream;
 use dgate_core::upstream::{Balancing, TlsConfig};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
 /// A service with its upstream.
+#[derive(Clone)]
 pub(super) struct KeptService {
     stored: Arc<Stored>,
     pub(super) upstream: Upstream,
-    /// Those of the namespace, when its TLS key names one.
+    /// The secrets of the namespace, if the TLS key refers to one.
     secrets: Vec<Arc<Stored>>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 impl Run<'_> {
@@ -44,13 +46,14 @@ impl Run<'_> {
                 stored: stored.clone(),
                 upstream,
                 secrets,
+                warnings: self.unguarded(key, stored, spec).into_iter().collect(),
             };
             let of_namespace = self.kept.services.entry(key.namespace.clone());
             of_namespace.or_default().insert(key.name.clone(), kept);
         }
     }
 
-    /// The TLS of a service, its key with the secrets that it names.
+    /// The TLS settings of a service, with the secrets in its key.
     fn tls(&mut self, key: &Key, spec: &resource::Service) -> Option<TlsConfig> {
         let mut tls = spec.tls.clone().unwrap_or_default();
         if let Some(text) = tls.client_key.take() {
@@ -67,8 +70,8 @@ impl Run<'_> {
         Some(tls)
     }
 
-    /// What answers when the circuit is open: also of a service that is the same as before, since it may be another
-    /// that has gone.
+    /// Checks the fallback of a service. This also runs for an unchanged service, because the fallback service may have
+    /// been deleted.
     fn fallback(&mut self, key: &Key, spec: &resource::Service) {
         let breaker = spec.circuit_breaker.as_ref();
         let Some(fallback) = breaker.and_then(|b| b.fallback.as_ref()) else {
@@ -103,6 +106,38 @@ impl Run<'_> {
         }
     }
 
+    /// Warns if a fallback service has plugins. Requests reach it through the plugins of the first service and not
+    /// through its own, which may be the ones that protect it. The warning refers to the service that was changed last.
+    fn unguarded(&self, key: &Key, stored: &Stored, spec: &resource::Service) -> Option<Warning> {
+        let name = spec.circuit_breaker.as_ref()?.fallback.as_ref()?;
+        let named = Key::new(Kind::Service, &*key.namespace, name.service.as_deref()?);
+        let other = self.state.get(&named)?;
+        let Spec::Service(fallback) = &other.spec else {
+            return None;
+        };
+        let left = fallback
+            .plugins
+            .iter()
+            .filter(|p| !spec.plugins.contains(p));
+        let left: Vec<_> = left.map(|usage| format!("`{}`", usage.name)).collect();
+        if left.is_empty() {
+            return None;
+        }
+        let detail = format!(
+            "service `{}` answers in place of service `{}` without its own plugins ({}): list them on service `{}` too, \
+             or on the routes",
+            fallback.name,
+            spec.name,
+            left.join(", "),
+            spec.name
+        );
+        let key = match other.revision > stored.revision {
+            true => named,
+            false => key.clone(),
+        };
+        Some(Warning { key, detail })
+    }
+
     fn upstream(
         &mut self,
         key: &Key,
@@ -122,7 +157,7 @@ impl Run<'_> {
             sound = false;
         }
         if spec.load_balancer.on.is_some() && spec.load_balancer.policy != Balancing::Hash {
-            let detail = "`on` is what `policy: hash` goes by: the other policies take none";
+            let detail = "`on` is only valid with `policy: hash`";
             self.invalid(key, "/load_balancer/on", detail);
             sound = false;
         }
@@ -144,6 +179,8 @@ impl Run<'_> {
             .protocol(spec.protocol)
             .tls(tls)
             .preserve_host(spec.preserve_host)
+            .rewrite_location(spec.rewrite_location.unwrap_or(true))
+            .header_case(spec.header_case)
             .disable_query_params(spec.disable_query_params)
             .hide_dgate_headers(spec.hide_dgate_headers);
         if let Some(breaker) = &spec.circuit_breaker {
@@ -158,13 +195,16 @@ impl Run<'_> {
         for endpoint in &spec.urls {
             builder = builder.weighted(endpoint.url(), endpoint.weight());
         }
+        for layer in &self.compiler.upstream_layers {
+            builder = builder.layer(layer.clone());
+        }
         if let Some(via) = &self.compiler.globals.via {
             builder = builder.via(via.clone());
         }
         if let Some(older) = older {
             builder = builder.inherit(older);
         }
-        // URLs are checked above: what is left is TLS.
+        // URLs were checked above, so this is a TLS error.
         builder
             .build()
             .map_err(|error| self.invalid(key, "/tls", error.to_string()))

@@ -1,23 +1,52 @@
-//! The routers of namespaces, and the domains that lead to them.
+//! Compiles the routers of namespaces and the table of domains.
 
+use super::super::certificates::Access;
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::matcher::Matchers;
 use super::super::router::{Entry, Methods, Pattern, Router};
 use super::super::{Route, Site, Table};
+use super::certificates::Made;
 use super::{Declared, Run};
 use crate::config::join;
 use crate::resource::{self, Key, Kind, Spec};
+use dgate_core::plugin::{Plugged, Setup};
 use std::sync::Arc;
 
-/// What hosts lead to, and what names are answered with.
+/// The namespaces of hosts, and the certificates for names.
 pub(super) struct Domains {
     pub(super) sites: DomainTable<Site>,
     #[cfg(feature = "tls")]
     pub(super) certificates: DomainTable<Arc<super::super::certificates::DomainTls>>,
+    /// The TLS requirements for hosts without a domain.
+    pub(super) fallback: Made,
+}
+
+/// If every domain of a namespace requires a client certificate, hosts that reach the namespace without a domain need a
+/// certificate for the first domain. Otherwise, another `Host` header would bypass the requirement.
+fn guard(domains: Vec<Made>) -> Made {
+    let required = |made: &Made| {
+        let auth = made.access.as_ref().and_then(|a| a.client_auth.as_ref());
+        auth.is_some_and(|auth| auth.required)
+    };
+    if !domains.iter().all(required) {
+        return Made::default();
+    }
+    let Some(first) = domains.into_iter().next() else {
+        return Made::default();
+    };
+    let client_auth = first.access.as_ref().and_then(|a| a.client_auth.clone());
+    Made {
+        access: Some(Arc::new(Access {
+            redirect_https: false,
+            client_auth,
+        })),
+        ..first
+    }
 }
 
 impl Run<'_> {
-    pub(super) fn table(&mut self, namespace: &str, routes: Vec<Declared>) {
+    pub(super) fn table(&mut self, namespace: &str, routes: Vec<Declared>, global: &[Plugged]) {
+        let first = self.first_without_route(namespace, global);
         let own: &[(Pattern, Arc<Route>)] = if namespace == "default" {
             &self.compiler.own
         } else {
@@ -30,7 +59,10 @@ impl Run<'_> {
             .collect();
         let known = self.old.and_then(|o| o.tables.get(namespace));
         let same = known.filter(|t| {
-            t.routes.len() == all.len() && t.routes.iter().zip(&all).all(|(a, b)| Arc::ptr_eq(a, b))
+            let hooks = |p: &Plugged| Arc::as_ptr(&p.hooks).cast::<()>();
+            t.routes.len() == all.len()
+                && t.routes.iter().zip(&all).all(|(a, b)| Arc::ptr_eq(a, b))
+                && t.first.iter().map(hooks).eq(first.iter().map(hooks))
         });
         if let Some(same) = same {
             self.kept.tables.insert(namespace.to_owned(), same.clone());
@@ -55,6 +87,7 @@ impl Run<'_> {
                     Arc::new(Table {
                         router,
                         routes: all,
+                        first,
                     }),
                 );
             }
@@ -66,6 +99,23 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    /// The plugins that handle errors of requests without a route in the namespace.
+    fn first_without_route(&mut self, namespace: &str, global: &[Plugged]) -> Vec<Plugged> {
+        let key = Key::namespace(namespace);
+        let stored = self.state.get(&key).cloned();
+        let uses = match stored.as_ref().map(|stored| &stored.spec) {
+            Some(Spec::Namespace(spec)) => &*spec.plugins,
+            _ => &[],
+        };
+        let own = self.plugins(Some(&key), uses, &Setup::new(namespace, ""));
+        let globals = &self.compiler.globals.plugins;
+        // Some plugins could not be created, which is reported at their place.
+        if global.len() != globals.len() || own.len() != uses.len() {
+            return Vec::new();
+        }
+        self.first_of(&[globals, uses], [global, &own].concat()).0
     }
 
     fn entries(
@@ -113,6 +163,7 @@ impl Run<'_> {
 
     pub(super) fn domains(&mut self) -> Option<Domains> {
         let mut all = Vec::new();
+        let mut of_default = Vec::new();
         #[cfg(feature = "tls")]
         let mut certificates = Vec::new();
         for (key, stored) in self.state.of_kind(Kind::Domain) {
@@ -121,6 +172,9 @@ impl Run<'_> {
             };
             self.namespace_of(key);
             let made = self.certificate(key, stored, spec);
+            if key.namespace == "default" {
+                of_default.push(made.clone());
+            }
             for (at, text) in spec.patterns.iter().enumerate() {
                 match (
                     DomainPattern::parse(text),
@@ -145,7 +199,7 @@ impl Run<'_> {
                     (Err(error), _) => {
                         self.invalid(key, format!("/patterns/{at}"), error.to_string())
                     }
-                    // Its routes do not compile: said there.
+                    // Its routes do not compile, which is reported there.
                     (Ok(_), None) => {}
                 }
             }
@@ -153,9 +207,10 @@ impl Run<'_> {
         let sites = self.domain_table(all)?;
         Some(Domains {
             sites,
-            // Some of the entries above, which do not conflict.
+            // These are some of the entries above, so they have no conflicts.
             #[cfg(feature = "tls")]
             certificates: self.domain_table(certificates)?,
+            fallback: guard(of_default),
         })
     }
 

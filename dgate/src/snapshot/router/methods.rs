@@ -1,8 +1,8 @@
-//! Sets of HTTP methods, small enough for each route to hold one.
+//! Compact sets of HTTP methods.
 
 use http::Method;
 
-/// The methods of RFC 9110 §9 and PATCH, in the order `Allow` names them.
+/// The methods of RFC 9110 §9 and PATCH, in the order of `Allow`.
 const STANDARD: [Method; 9] = [
     Method::GET,
     Method::HEAD,
@@ -15,21 +15,21 @@ const STANDARD: [Method; 9] = [
     Method::CONNECT,
 ];
 
-/// A set of methods: bits for the standard ones, a list for the rest, or simply all there are.
+/// A set of methods: bits for the standard ones and a list for the others, or all methods.
 ///
-/// `GET` does not imply `HEAD`: a set is what was written, and only [`Methods::all`] takes a
-/// method that nobody named.
+/// `GET` does not include `HEAD`. A set contains exactly the configured methods, and only [`Methods::all`] contains
+/// unknown ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Methods {
     all: bool,
-    /// Bit *n* stands for `STANDARD[n]`.
+    /// Bit *n* represents `STANDARD[n]`.
     standard: u16,
-    /// Sorted, without standard ones.
+    /// Sorted, without standard methods.
     others: Vec<Method>,
 }
 
 impl Methods {
-    /// Every method, known or not.
+    /// All methods, including unknown ones.
     pub fn all() -> Self {
         Self {
             all: true,
@@ -42,12 +42,12 @@ impl Methods {
         self.all
     }
 
-    /// Whether no method is in the set.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         !self.all && self.standard == 0 && self.others.is_empty()
     }
 
-    /// Whether the method is in the set.
+    /// Whether the set contains a method.
     pub fn contains(&self, method: &Method) -> bool {
         self.all
             || match bit(method) {
@@ -80,7 +80,7 @@ impl Methods {
         }
     }
 
-    /// The methods of both sets.
+    /// The union of both sets.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut union = self.clone();
@@ -88,7 +88,7 @@ impl Methods {
         union
     }
 
-    /// Whether some method is in both sets.
+    /// Whether both sets have a common method.
     pub fn overlaps(&self, other: &Self) -> bool {
         (self.all && !other.is_empty())
             || (other.all && !self.is_empty())
@@ -99,7 +99,7 @@ impl Methods {
                 .any(|method| other.others.contains(method))
     }
 
-    /// The value of an `Allow` header, `GET, HEAD, POST`; of all methods, the standard ones.
+    /// The value of an `Allow` header: `GET, HEAD, POST`. For all methods, it lists the standard ones.
     pub fn allow_header(&self) -> String {
         let standard = STANDARD.iter().filter(|method| self.contains(method));
         let names: Vec<&str> = standard.chain(&self.others).map(Method::as_str).collect();
@@ -115,7 +115,7 @@ impl FromIterator<Method> for Methods {
     }
 }
 
-/// The bit of a standard method, 0 for another.
+/// The bit of a standard method. 0 for other methods.
 fn bit(method: &Method) -> u16 {
     match *method {
         Method::GET => 1,
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn bits_stand_for_the_standard_methods() {
+    fn bits_represent_the_standard_methods() {
         for (at, method) in STANDARD.iter().enumerate() {
             assert_eq!(bit(method), 1 << at);
         }
     }
 
     #[test]
-    fn sets_are_literal() {
+    fn sets_contain_exactly_the_configured_methods() {
         let read = set(&["GET"]);
         assert!(read.contains(&Method::GET) && !read.contains(&Method::HEAD));
         let purge: Method = "PURGE".parse().unwrap();

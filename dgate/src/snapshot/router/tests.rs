@@ -1,4 +1,4 @@
-//! Tables of routes, and the paths that they take.
+//! Tests with tables of routes and the paths that they match.
 
 mod naive;
 
@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue};
 use super::super::path::{decode, normalize};
 use super::*;
 
-/// A route for tests; the value is its name.
+/// A route for tests. Its value is its name.
 #[derive(Clone, Copy, Default)]
 struct R<'a> {
     name: &'a str,
@@ -50,7 +50,7 @@ fn router(routes: &[R<'_>]) -> Router<String> {
     Router::build(routes.iter().copied().map(entry).collect()).unwrap()
 }
 
-/// The name of the route, 404, or 405 and the methods. `GET /path?query` with headers.
+/// Returns the name of the route, 404, or 405 with the methods. Arguments: `GET /path?query` with headers.
 fn ask(router: &Router<String>, method: &str, target: &str, headers: &[(&str, &str)]) -> String {
     let (path, query) = target
         .split_once('?')
@@ -77,7 +77,7 @@ fn ask(router: &Router<String>, method: &str, target: &str, headers: &[(&str, &s
 }
 
 fn check(routes: &[R<'_>], expected: &[(&str, &str)]) {
-    // The order in which they are declared never matters.
+    // The order of the declaration does not matter.
     for turn in 0..routes.len() {
         let mut turned = routes.to_vec();
         turned.rotate_left(turn);
@@ -168,7 +168,7 @@ fn static_beats_parameter_beats_star_beats_rest_segment_by_segment() {
 }
 
 #[test]
-fn shapes_of_paths() {
+fn matches_all_shapes_of_paths() {
     check(
         &[r("api", "/api/**")],
         &[
@@ -211,12 +211,13 @@ fn shapes_of_paths() {
         &[("/1-2", "mixed"), ("/12", "plain"), ("/1--2", "longer")],
     );
     check(
-        &[r("bare", "/a"), r("slash", "/a/"), r("empty", "/a//b")],
+        &[r("bare", "/a"), r("slash", "/a/"), r("below", "/a//b")],
         &[
             ("/a", "bare"),
             ("/a/", "slash"),
-            ("/a//b", "empty"),
-            ("/a//", "404"),
+            ("/a/b", "below"),
+            ("//a///b", "below"),
+            ("/a//", "slash"),
         ],
     );
     check(
@@ -272,7 +273,7 @@ fn matching_is_on_the_normalized_path() {
 }
 
 #[test]
-fn a_higher_priority_wins_over_all_precedence() {
+fn higher_priority_wins_over_path_rules() {
     let wide = R {
         priority: 10,
         ..r("wide", "/**")
@@ -326,7 +327,7 @@ fn methods_fall_through_to_wider_routes() {
         ),
         ("read".into(), "rest".into())
     );
-    // Allow is of all the routes that have the path, narrow or wide.
+    // `Allow` lists the methods of all routes that match the path, specific or wide.
     let table = router(&[
         R {
             path: "/m/x",
@@ -345,7 +346,7 @@ fn methods_fall_through_to_wider_routes() {
         ask(&table, "POST", "/m/x", &[]),
         "405 GET, PUT, DELETE, PURGE"
     );
-    // Explicit methods go before all methods.
+    // Explicit methods take precedence over all methods.
     let table = router(&[r("all", "/m"), read]);
     assert_eq!(
         (ask(&table, "GET", "/m", &[]), ask(&table, "PUT", "/m", &[])),
@@ -382,7 +383,7 @@ fn matchers_decide_between_equal_paths_only() {
     assert_eq!(ask(&table, "GET", "/p?v=2", &[("X-Beta", "1")]), "both");
     assert_eq!(ask(&table, "GET", "/q?v=2", &[]), "wide");
     assert_eq!(ask(&table, "GET", "/q?v=3", &[]), "404");
-    // A route whose matchers fail does not have the path.
+    // A route whose matchers fail does not match the path.
     let table = router(&[R {
         methods: &["GET"],
         ..beta
@@ -413,6 +414,7 @@ fn parameters_are_named_by_their_own_route() {
         ("GET", "/users/7/posts/9", &[("u", "7"), ("post", "9")]),
         ("GET", "/d/03-2024", &[("month", "03"), ("year", "2024")]),
         ("GET", "/files/x/y/z.txt", &[("path", "x/y/z.txt")]),
+        ("GET", "//files//x//y/", &[("path", "/x//y/")]),
         ("GET", "/star/1/2/3/4", &[("x", "2")]),
     ] {
         let (method, path, headers) =
@@ -516,7 +518,13 @@ fn ambiguous_routes_are_conflicts() {
         conflicts(&[r("a", "/x"), r("b", "/x"), r("c", "/x")]),
         ["a /x b /x", "a /x c /x", "b /x c /x"]
     );
-    // Different shapes, and one route that repeats itself.
+    // A route for repeated slashes beside the one that also matches them.
+    assert_eq!(conflicts(&[r("a", "/x/**"), r("b", "//x/**")]), [""; 0]);
+    check(
+        &[r("b", "/x/**"), r("a", "//x/**")],
+        &[("/x/y", "b"), ("//x/y", "b")],
+    );
+    // Routes of different shapes, and a route that repeats itself.
     assert_eq!(
         conflicts(&[
             a,

@@ -1,8 +1,9 @@
-//! Where a [`Sealer`](super::Sealer) gets its keys from: their two written forms, and the file with mode 0600.
+//! Reads and writes the keys of a [`Sealer`](super::Sealer), in text form and in a file with mode 0600.
 
 use super::SealError;
+use crate::store::folder::{OTHERS, give_to_owner, make_alike};
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER_PERMISSIVE};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ pub(super) fn random() -> MasterKey {
     key
 }
 
-/// The keys in a text; white space and commas separate them, and `#` starts a comment.
+/// Parses the keys in a text. White space and commas separate them, and `#` starts a comment.
 pub(super) fn parse(text: &str, place: &str) -> Result<Vec<MasterKey>, SealError> {
     let mut keys = Vec::new();
     let lines = text.lines().enumerate();
@@ -51,12 +52,12 @@ fn decode(word: &str) -> Option<MasterKey> {
     Some(Zeroizing::new(bytes[..].try_into().ok()?))
 }
 
-/// The keys of a file that nobody else may read.
+/// Reads the keys from a file. Only its owner and optionally a group may have access.
 pub(super) fn read(path: &Path) -> Result<Vec<MasterKey>, SealError> {
     let io = |source| error(path, source);
     let file = File::open(path).map_err(io)?;
     let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if mode & OTHERS != 0 {
         let path = path.into();
         return Err(SealError::Permissions { path, mode });
     }
@@ -64,7 +65,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<MasterKey>, SealError> {
     parse(&text, &format!("key file {}", path.display()))
 }
 
-/// Makes a key file with one random key, unless there is a file. Whether it has made one.
+/// Creates a key file with a random key unless the file exists. Returns whether it was created.
 pub(super) fn make_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<bool, SealError> {
     if path.try_exists().map_err(|source| error(path, source))? {
         return Ok(false);
@@ -73,8 +74,9 @@ pub(super) fn make_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<boo
         let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
         made.map_err(|source| error(dir, source))?;
     }
-    let new = write_beside(path, &[random()])?;
-    // A link, and not a rename: of two processes that start at once, only one makes the key that both read.
+    let new = write_beside(path, &[random()], None)?;
+    // Uses a link instead of a rename: if two processes start at the same time, only one creates the key, and both read
+    // it.
     let linked = fs::hard_link(&new, path);
     let removed = fs::remove_file(&new);
     match linked {
@@ -83,20 +85,26 @@ pub(super) fn make_if_absent(path: &Path, make_dir: Option<&Path>) -> Result<boo
         Err(source) => return Err(error(path, source)),
     }
     removed.map_err(|source| error(&new, source))?;
+    give_to_owner(path);
     sync_directory(path)?;
     Ok(true)
 }
 
-/// Replaces a key file; whoever reads it meanwhile finds the old keys or the new ones.
+/// Replaces a key file. Concurrent readers see either the old or the new keys. The owner and permissions stay.
 pub(super) fn replace(path: &Path, keys: &[MasterKey]) -> Result<(), SealError> {
-    let new = write_beside(path, keys)?;
+    let old = fs::metadata(path).map_err(|source| error(path, source))?;
+    let new = write_beside(path, keys, Some(&old))?;
     fs::rename(&new, path).map_err(|source| error(path, source))?;
     sync_directory(path)
 }
 
-fn write_beside(path: &Path, keys: &[MasterKey]) -> Result<PathBuf, SealError> {
+fn write_beside(
+    path: &Path,
+    keys: &[MasterKey],
+    old: Option<&Metadata>,
+) -> Result<PathBuf, SealError> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    // Random, since two containers on one volume may well have the same process id.
+    // A random name, because two containers with the same volume may have the same process id.
     let mut nonce = [0; 8];
     getrandom::fill(&mut nonce).expect("the system gives random numbers");
     name.push(format!(".new-{}", HEXLOWER_PERMISSIVE.encode(&nonce)));
@@ -109,18 +117,24 @@ fn write_beside(path: &Path, keys: &[MasterKey]) -> Result<PathBuf, SealError> {
             .mode(0o600)
             .open(&new)?;
         let mut text = Zeroizing::new(String::from(
-            "# Keys of DGate: the first one seals, the others still open. Whoever has them can read every secret.\n",
+            "# Keys of DGate: the first one encrypts, all of them decrypt. Keep this file secret.\n",
         ));
-        // Once, so that no shorter copy stays behind in memory.
+        // Reserved once, so that no shorter copy of the keys remains in memory.
         text.reserve(keys.len() * 48);
         for key in keys {
             data_encoding::BASE64.encode_append(&key[..], &mut text);
             text.push('\n');
         }
         file.write_all(text.as_bytes())?;
+        if let Some(old) = old {
+            make_alike(&file, old)?;
+        }
         file.sync_all()
     })();
-    written.map_err(|source| error(&new, source))?;
+    written.map_err(|source| {
+        let _ = fs::remove_file(&new);
+        error(&new, source)
+    })?;
     Ok(new)
 }
 

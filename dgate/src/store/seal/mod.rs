@@ -1,9 +1,10 @@
-//! "Encrypted at rest": [`Sealer`] turns the sensitive fields of resources into text that only this gateway's key
-//! opens, before they reach a [`Store`](super::Store). AES-256-GCM with a random nonce for each value.
+//! Encryption at rest. [`Sealer`] encrypts the sensitive fields of resources before they reach a
+//! [`Store`](super::Store), with AES-256-GCM and a random nonce per value. Only the key of this gateway decrypts them.
 //!
-//! The master key comes from `DGATE_SECRET_KEY` or from a file that is made on the first start (`keys.rs`). There may
-//! be several: the first seals, all of them open. That is rotation: put a new key first ([`Sealer::rotate_file`]),
-//! start, write again whatever [`Sealer::needs_reseal`], take the old key away ([`Sealer::retire_file`]).
+//! The master key comes from `DGATE_SECRET_KEY`, or from a file that is created at the first start (`keys.rs`). There
+//! may be several keys: the first one encrypts, and all of them decrypt. To rotate the key, add a new first one
+//! ([`Sealer::rotate_file`]), restart, write all values again for which [`Sealer::needs_reseal`] is true, and remove
+//! the old key ([`Sealer::retire_file`]).
 //!
 //! ```
 //! use dgate::store::Sealer;
@@ -12,7 +13,7 @@
 //! let text = sealer.seal("secret/default/token", b"s3cr3t");
 //! assert!(text.starts_with("v1.") && !text.contains("s3cr3t"));
 //! assert_eq!(sealer.open("secret/default/token", &text)?[..], b"s3cr3t"[..]);
-//! // Moved to another place, it opens no more.
+//! // At another place, it cannot be decrypted.
 //! assert!(sealer.open("secret/other/token", &text).is_err());
 //! # Ok::<(), dgate::store::SealError>(())
 //! ```
@@ -24,7 +25,7 @@ mod tests;
 
 pub use passphrase::{is_backup, open_with_passphrase, seal_with_passphrase};
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use std::fmt;
@@ -34,30 +35,30 @@ use zeroize::Zeroizing;
 
 use keys::MasterKey;
 
-/// The file in the storage directory that holds the key unless the configuration names another.
+/// The default name of the key file in the storage directory.
 pub const KEY_FILE: &str = "secret.key";
 
-/// Seals and opens sensitive values. Cheap to call from many threads at once.
+/// Encrypts and decrypts sensitive values. Can be used from many threads.
 pub struct Sealer {
-    /// The first one seals.
+    /// The first one encrypts.
     keys: Vec<Key>,
     made: Option<PathBuf>,
 }
 
 struct Key {
     id: String,
-    aead: RandomizedNonceKey,
+    aead: LessSafeKey,
 }
 
 impl Sealer {
-    /// The keys in `variable` (the value of `DGATE_SECRET_KEY`) if there is one, or those in `key_file`, by default
-    /// [`KEY_FILE`] in `storage_dir`. A key file that does not exist is made, with a random key and mode 0600.
+    /// Loads the keys from `variable` (the value of `DGATE_SECRET_KEY`) if it is set, otherwise from `key_file`, which
+    /// defaults to [`KEY_FILE`] in `storage_dir`. If the key file does not exist, it is created with a random key and
+    /// mode 0600.
     ///
-    /// Several keys are separated by white space or commas in the variable, and stand on lines of their own in the
-    /// file.
+    /// In the variable, white space or commas separate several keys. In the file, each key has its own line.
     ///
     /// # Errors
-    /// When a key is not 32 bytes in hex or base64, or when others may read the file.
+    /// A key is not 32 bytes in hex or base64, or other users may read the file.
     pub fn load(
         key_file: Option<&Path>,
         variable: Option<&str>,
@@ -72,16 +73,16 @@ impl Sealer {
         Ok(Self::of(&keys::read(path)?, made.then(|| path.into())))
     }
 
-    /// A key that nobody else has and that ends with the process: for gateways that keep everything in memory.
+    /// Creates a random key that is lost when the process ends. For gateways that keep everything in memory.
     pub fn random() -> Self {
         Self::of(&[keys::random()], None)
     }
 
-    /// Puts a new random key first in a key file, in one atomic step, and returns its id. The keys that were there
-    /// still open what they sealed.
+    /// Atomically adds a new random key as the first one in a key file, and returns its id. The existing keys still
+    /// decrypt their values.
     ///
     /// # Errors
-    /// When the file can't be read or replaced.
+    /// The file cannot be read or replaced.
     pub fn rotate_file(path: &Path) -> Result<String, SealError> {
         let mut keys = keys::read(path)?;
         keys.insert(0, keys::random());
@@ -89,11 +90,11 @@ impl Sealer {
         Ok(id(&keys[0]))
     }
 
-    /// Takes all keys but the first out of a key file, in one atomic step, and says how many those were. What only
-    /// they open is lost: seal everything anew before.
+    /// Atomically removes all keys except the first from a key file, and returns their number. Encrypt all values with
+    /// the first key before, because the others are lost.
     ///
     /// # Errors
-    /// When the file can't be read or replaced.
+    /// The file cannot be read or replaced.
     pub fn retire_file(path: &Path) -> Result<usize, SealError> {
         let mut keys = keys::read(path)?;
         let old = keys.split_off(1);
@@ -105,12 +106,11 @@ impl Sealer {
 
     fn of(keys: &[MasterKey], made: Option<PathBuf>) -> Self {
         let keys = keys.iter().map(|master| {
-            // The master key itself encrypts nothing, so that its other uses can't weaken this one.
+            // The master key itself encrypts nothing, so that its other uses cannot weaken this one.
             let key = Zeroizing::new(derive(master, "dgate seal v1"));
             Key {
                 id: id(master),
-                aead: RandomizedNonceKey::new(&AES_256_GCM, &key[..])
-                    .expect("AES-256 takes any key of 32 bytes"),
+                aead: aead(&key[..]).expect("AES-256 takes any key of 32 bytes"),
             }
         });
         Self {
@@ -119,34 +119,34 @@ impl Sealer {
         }
     }
 
-    /// The key file, if [`load`](Self::load) has just made it. With stored values that are sealed already this
-    /// means that the old file has been lost.
+    /// The path of the key file, if [`load`](Self::load) has just created it. If there are stored values already, this
+    /// means that the old file was lost.
     pub fn made(&self) -> Option<&Path> {
         self.made.as_deref()
     }
 
-    /// The id of the key that seals; it tells nothing about the key.
+    /// The id of the encryption key. It reveals nothing about the key.
     pub fn key_id(&self) -> &str {
         &self.keys[0].id
     }
 
-    /// Seals a value for the place that `aad` names, such as `secret/default/token`: it opens nowhere else, so
-    /// nobody can swap stored values. The text is `v1.<key id>.<base64url>`.
+    /// Encrypts a value for the place `aad`, such as `secret/default/token`. It cannot be decrypted for another place,
+    /// so stored values cannot be swapped. The text has the form `v1.<key id>.<base64url>`.
     pub fn seal(&self, aad: &str, plain: &[u8]) -> String {
         let key = &self.keys[0];
         let sealed = seal_with(&key.aead, aad, plain);
         format!("v1.{}.{}", key.id, BASE64URL_NOPAD.encode(&sealed))
     }
 
-    /// The value that was sealed for `aad`, wiped from memory when dropped.
+    /// Decrypts a value that was encrypted for `aad`. The result is wiped from memory when dropped.
     ///
     /// # Errors
-    /// When the key is not here, the text was changed, or it was sealed for another place. No error holds any of it.
+    /// The key is missing, the text was changed, or it was encrypted for another place. Errors never contain any of it.
     pub fn open(&self, aad: &str, text: &str) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let (id, data) = parts(text).ok_or(SealError::NotSealed)?;
         let key = self.keys.iter().find(|key| key.id == id);
         let key = key.ok_or_else(|| SealError::UnknownKey {
-            // Only an id in its own form may get into a message; anything else could be a secret.
+            // The message contains only hex digits of the id, because other text may be a secret.
             id: id.chars().filter(char::is_ascii_hexdigit).take(8).collect(),
             known: self.ids(),
         })?;
@@ -155,7 +155,7 @@ impl Sealer {
         open_with(&key.aead, aad, data).ok_or_else(|| SealError::Changed { aad: aad.into() })
     }
 
-    /// Whether a text should be opened and sealed again: it was not sealed with the first key.
+    /// Whether a value should be encrypted again, because it was not encrypted with the first key.
     pub fn needs_reseal(&self, text: &str) -> bool {
         parts(text).is_none_or(|(id, _)| id != self.key_id())
     }
@@ -172,8 +172,8 @@ impl fmt::Debug for Sealer {
     }
 }
 
-/// HMAC-SHA-256 of some data in hex: what may stand for a sensitive value in a state hash, since without the key
-/// nobody can try values against it. In a cluster all nodes must use the same key, so it is not the master key.
+/// HMAC-SHA-256 in hex. It represents sensitive values in a hash of the state, because nobody can test guesses without
+/// the key. All nodes of a cluster need the same key for this, so it is not the master key.
 pub fn digest(key: &[u8; 32], data: &[u8]) -> String {
     HEXLOWER.encode(&derive_bytes(key, data))
 }
@@ -197,18 +197,28 @@ fn derive_bytes(key: &[u8; 32], data: &[u8]) -> [u8; 32] {
     out
 }
 
-/// Nonce, ciphertext and tag.
-fn seal_with(key: &RandomizedNonceKey, aad: &str, plain: &[u8]) -> Vec<u8> {
-    // With room for the tag, so that no copy of the plain text stays behind in a buffer that was too short.
-    let mut data = Vec::with_capacity(plain.len() + AES_256_GCM.tag_len());
-    data.extend_from_slice(plain);
-    let nonce = key
-        .seal_in_place_append_tag(Aad::from(aad.as_bytes()), &mut data)
-        .expect("a value is far below the 64 GiB that AES-GCM takes");
-    [&nonce.as_ref()[..], &data].concat()
+fn aead(key: &[u8]) -> Option<LessSafeKey> {
+    UnboundKey::new(&AES_256_GCM, key)
+        .ok()
+        .map(LessSafeKey::new)
 }
 
-fn open_with(key: &RandomizedNonceKey, aad: &str, data: Vec<u8>) -> Option<Zeroizing<Vec<u8>>> {
+/// Returns the nonce, the ciphertext and the tag.
+fn seal_with(key: &LessSafeKey, aad: &str, plain: &[u8]) -> Vec<u8> {
+    // From the operating system: the first random bytes of the library may take 50 ms, and a new storage encrypts its
+    // first value during the start.
+    let mut nonce = [0; NONCE_LEN];
+    getrandom::fill(&mut nonce).expect("the system gives random numbers");
+    // With capacity for the tag, so that no copy of the plain text remains in a smaller buffer.
+    let mut data = Vec::with_capacity(plain.len() + AES_256_GCM.tag_len());
+    data.extend_from_slice(plain);
+    let unique = Nonce::assume_unique_for_key(nonce);
+    key.seal_in_place_append_tag(unique, Aad::from(aad.as_bytes()), &mut data)
+        .expect("a value is far below the 64 GiB that AES-GCM takes");
+    [&nonce[..], &data].concat()
+}
+
+fn open_with(key: &LessSafeKey, aad: &str, data: Vec<u8>) -> Option<Zeroizing<Vec<u8>>> {
     let mut data = Zeroizing::new(data);
     let nonce = Nonce::try_assume_unique_for_key(data.get(..NONCE_LEN)?).ok()?;
     let aad = Aad::from(aad.as_bytes());
@@ -216,26 +226,26 @@ fn open_with(key: &RandomizedNonceKey, aad: &str, data: Vec<u8>) -> Option<Zeroi
     Some(Zeroizing::new(plain.to_vec()))
 }
 
-/// Why a key can't be had or a value not be opened. No message holds a key, a passphrase or a value.
+/// Why a key or a value cannot be used. Messages never contain keys, passphrases or values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SealError {
-    /// Not a key.
+    /// Not a valid key.
     #[error(
-        "{place} is not a key: it takes 32 bytes as 64 hex digits or 44 characters of base64, as `openssl rand \
-         -base64 32` makes them"
+        "{place} is not a valid key: write 32 bytes as 64 hex digits or 44 characters of base64, as `openssl rand \
+         -base64 32` creates them"
     )]
     KeyForm {
         /// The variable, or the file with the line.
         place: String,
     },
-    /// Nothing in it.
-    #[error("{place} holds no key")]
+    /// The file has no key.
+    #[error("{place} contains no key")]
     NoKey {
         /// The file.
         place: String,
     },
-    /// Others may read the key.
+    /// Other users may read the key.
     #[error("key file {path} has mode {mode:04o}, so others may read it: `chmod 600 {path}`")]
     Permissions {
         /// The file.
@@ -243,38 +253,38 @@ pub enum SealError {
         /// Its permissions.
         mode: u32,
     },
-    /// The operating system refused.
+    /// An error of the operating system.
     #[error("key file {path}: {source}")]
     Io {
         /// The file or its directory.
         path: PathBuf,
-        /// What it said.
+        /// The cause.
         source: io::Error,
     },
-    /// Sealed with a key that is not here.
+    /// The value was encrypted with a missing key.
     #[error(
-        "sealed with key {id}, and only {known} is here: add the key to DGATE_SECRET_KEY or the key file, after the \
+        "sealed with key {id}, but this gateway has only {known}: add the key to DGATE_SECRET_KEY or the key file, after the \
          current one"
     )]
     UnknownKey {
-        /// The key that is missing.
+        /// The id of the missing key.
         id: String,
-        /// Those that are here.
+        /// The ids of the available keys.
         known: String,
     },
-    /// A backup that is cut short, or whose letters were changed.
+    /// The backup is truncated or was changed.
     #[error("the backup is incomplete or damaged, or of a later release")]
     Incomplete,
-    /// No sealed value, or one of a later release.
+    /// Not an encrypted value, or one of a later release.
     #[error("not a sealed value of a form that this release knows")]
     NotSealed,
-    /// Not as it was sealed.
+    /// The value was changed or moved.
     #[error("the sealed value of {aad} was changed, or was sealed for another place")]
     Changed {
-        /// The place it was opened for.
+        /// The place for which it was decrypted.
         aad: String,
     },
-    /// A backup does not open.
+    /// The backup cannot be decrypted.
     #[error("wrong passphrase, or the backup is incomplete or damaged")]
     Passphrase,
 }

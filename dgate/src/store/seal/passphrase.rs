@@ -1,23 +1,25 @@
-//! Backups that a passphrase opens: Argon2id makes the key, AES-256-GCM seals. The text carries what the key was
-//! made with, so a later release may ask for more work and still open this one's backups.
+//! Encrypts backups with a passphrase: Argon2id derives the key, and AES-256-GCM encrypts. The text contains the
+//! parameters of Argon2id, so later releases can increase them and still decrypt old backups.
 //!
 //! `dgate-backup.v1.<memory in KiB>-<passes>-<lanes>.<salt>.<nonce, ciphertext, tag>`
 
-use super::{SealError, open_with, seal_with};
+use super::{SealError, aead, open_with, seal_with};
 use argon2::{Algorithm, Argon2, Params, Version};
-use aws_lc_rs::aead::{AES_256_GCM, RandomizedNonceKey};
+use aws_lc_rs::aead::LessSafeKey;
 use data_encoding::BASE64URL_NOPAD;
 use zeroize::Zeroizing;
 
 const FORM: &str = "dgate-backup.v1";
 
-/// The second choice of RFC 9106, section 4, for machines that can't spare 2 GiB: 64 MiB, 3 passes, 4 lanes.
+/// The second recommended option of RFC 9106, section 4, for machines that cannot spare 2 GiB: 64 MiB, 3 passes, 4
+/// lanes.
 const WORK: [u32; 3] = [64 << 10, 3, 4];
 
-/// More than this in a backup is an attack on whoever opens it, and no careful author: 1 GiB, 32 passes, 64 lanes.
+/// Maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. A backup with higher ones would only serve to block the
+/// reader.
 const MOST_WORK: [u32; 3] = [1 << 20, 32, 64];
 
-/// Seals a backup. Takes some tenths of a second and 64 MiB, by intention.
+/// Encrypts a backup. Intentionally takes some tenths of a second and 64 MiB.
 pub fn seal_with_passphrase(passphrase: &[u8], plain: &[u8]) -> String {
     seal_with_work(WORK, passphrase, plain)
 }
@@ -35,16 +37,16 @@ pub(super) fn seal_with_work(work: [u32; 3], passphrase: &[u8], plain: &[u8]) ->
     format!("{head}.{}", BASE64URL_NOPAD.encode(&sealed))
 }
 
-/// Whether a text begins as a backup does.
+/// Whether a text starts like a backup.
 pub fn is_backup(text: &[u8]) -> bool {
     text.trim_ascii_start().starts_with(FORM.as_bytes())
 }
 
-/// Opens a backup; white space around it is ignored.
+/// Decrypts a backup. Surrounding white space is ignored.
 ///
 /// # Errors
-/// [`SealError::Passphrase`] when it does not open, [`SealError::Incomplete`] when it begins as a backup does and is
-/// none, [`SealError::NotSealed`] when it does not.
+/// [`SealError::Passphrase`] if decryption fails, [`SealError::Incomplete`] if the text starts like a backup but is not
+/// valid, and [`SealError::NotSealed`] if it is not a backup.
 pub fn open_with_passphrase(
     passphrase: &[u8],
     text: &str,
@@ -72,7 +74,7 @@ pub fn open_with_passphrase(
     open_with(&key, head, data).ok_or(SealError::Passphrase)
 }
 
-fn key(passphrase: &[u8], salt: &[u8], work: [u32; 3]) -> Option<RandomizedNonceKey> {
+fn key(passphrase: &[u8], salt: &[u8], work: [u32; 3]) -> Option<LessSafeKey> {
     let [memory, passes, lanes] = work;
     let params = Params::new(memory, passes, lanes, Some(32)).ok()?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
@@ -80,5 +82,5 @@ fn key(passphrase: &[u8], salt: &[u8], work: [u32; 3]) -> Option<RandomizedNonce
     argon2
         .hash_password_into(passphrase, salt, &mut key[..])
         .ok()?;
-    RandomizedNonceKey::new(&AES_256_GCM, &key[..]).ok()
+    aead(&key[..])
 }

@@ -1,4 +1,4 @@
-//! Sealing: what opens, what does not, where keys come from, and that no error gives anything away.
+//! Tests of encryption, keys and key files. Errors must not reveal secrets.
 
 use super::*;
 use std::fs;
@@ -12,14 +12,14 @@ fn of_variable(text: &str) -> Result<Sealer, SealError> {
 }
 
 #[test]
-fn opens_only_what_it_sealed_and_where() {
+fn decrypts_only_unchanged_values_at_their_place() {
     let sealer = Sealer::random();
     for plain in [&b""[..], b"token", &[7; 100_000]] {
         let text = sealer.seal("secret/default/a", plain);
         assert_eq!(&sealer.open("secret/default/a", &text).unwrap()[..], plain);
         let elsewhere = sealer.open("secret/default/b", &text);
         assert!(matches!(elsewhere, Err(SealError::Changed { .. })));
-        // Any changed byte of the sealed part is noticed.
+        // Every change of an encrypted byte is detected.
         for at in [12, text.len() / 2, text.len() - 2] {
             let mut changed = text.clone().into_bytes();
             changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
@@ -31,7 +31,7 @@ fn opens_only_what_it_sealed_and_where() {
 }
 
 #[test]
-fn what_is_not_sealed_is_refused_without_showing_it() {
+fn rejects_invalid_values_without_revealing_them() {
     let sealer = Sealer::random();
     for text in [
         "",
@@ -50,7 +50,7 @@ fn what_is_not_sealed_is_refused_without_showing_it() {
 }
 
 #[test]
-fn a_key_may_be_hex_or_base64() {
+fn accepts_keys_in_hex_and_base64() {
     let hex = of_variable(HEX).unwrap();
     for same in [
         &HEX.to_uppercase(),
@@ -72,7 +72,7 @@ fn a_key_may_be_hex_or_base64() {
 }
 
 #[test]
-fn keys_are_rotated_by_putting_a_new_one_first() {
+fn rotates_keys_by_adding_a_new_first_one() {
     let dir = tempfile::tempdir().unwrap();
     let load = || Sealer::load(None, None, dir.path()).unwrap();
     let old = load();
@@ -103,7 +103,7 @@ fn keys_are_rotated_by_putting_a_new_one_first() {
 }
 
 #[test]
-fn the_key_file_is_made_once_and_for_its_owner_only() {
+fn creates_a_private_key_file_once() {
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("storage");
     let first = Sealer::load(None, None, &storage).unwrap();
@@ -114,15 +114,20 @@ fn the_key_file_is_made_once_and_for_its_owner_only() {
     assert_eq!((again.made(), again.key_id()), (None, first.key_id()));
     assert_eq!(fs::read_dir(&storage).unwrap().count(), 1);
 
-    for open in [0o640, 0o604, 0o620] {
+    for open in [0o604, 0o602, 0o664] {
         fs::set_permissions(&path, fs::Permissions::from_mode(open)).unwrap();
         let message = Sealer::load(None, None, &storage).unwrap_err().to_string();
         assert!(message.contains("chmod 600"), "{message}");
     }
+    // A group may keep its access, also to the replaced file.
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
+    assert!(Sealer::load(None, None, &storage).is_ok());
+    Sealer::rotate_file(&path).unwrap();
+    assert_eq!(mode(&path), 0o660);
 }
 
 #[test]
-fn processes_that_start_at_once_get_one_key() {
+fn concurrent_starts_share_one_key() {
     let dir = tempfile::tempdir().unwrap();
     let ids: Vec<String> = std::thread::scope(|scope| {
         let load = || Sealer::load(None, None, dir.path());
@@ -135,7 +140,7 @@ fn processes_that_start_at_once_get_one_key() {
 }
 
 #[test]
-fn a_key_file_that_is_wrong_says_where() {
+fn reports_invalid_key_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keys");
     let message = |text: &str| {
@@ -145,17 +150,19 @@ fn a_key_file_that_is_wrong_says_where() {
         let loaded = Sealer::load(Some(&path), None, dir.path());
         loaded.unwrap_err().to_string()
     };
-    assert!(message(&format!("# ours\n{HEX}\nnonsense\n")).contains("keys, line 3, is not a key"));
-    assert!(message("# empty\n").contains("holds no key"));
-    // Not made where the configuration points to a directory that is not there: more likely a missing mount.
+    assert!(
+        message(&format!("# ours\n{HEX}\nnonsense\n")).contains("keys, line 3, is not a valid key")
+    );
+    assert!(message("# empty\n").contains("contains no key"));
+    // A missing directory is not created if the configuration names it, because it is probably a missing mount.
     let missing = dir.path().join("mounted/keys");
     let loaded = Sealer::load(Some(&missing), None, dir.path());
     assert!(matches!(loaded, Err(SealError::Io { .. })));
 }
 
 #[test]
-fn a_backup_opens_with_its_passphrase_only() {
-    // Little work, since a debug build takes seconds for what a release does in tenths of one.
+fn decrypts_backups_only_with_their_passphrase() {
+    // Low parameters, because a debug build is much slower than a release build.
     let text = passphrase::seal_with_work([64, 3, 4], b"correct horse", b"everything");
     assert!(text.starts_with("dgate-backup.v1.64-3-4."), "{text}");
     assert!(is_backup(text.as_bytes()) && !is_backup(b"routes: []"));
@@ -166,7 +173,7 @@ fn a_backup_opens_with_its_passphrase_only() {
     );
     let wrong = open(b"battery staple", &text);
     assert!(matches!(wrong, Err(SealError::Passphrase)));
-    // Less work than it was made with, or far too much.
+    // With lower parameters than it was created with, and with excessive ones.
     let weaker = text.replace("64-3-4", "64-2-4");
     assert!(matches!(
         open(b"correct horse", &weaker),
@@ -189,7 +196,7 @@ fn a_backup_opens_with_its_passphrase_only() {
 
 #[test]
 fn a_digest_depends_on_the_key() {
-    // RFC 4231, test case 1, with the key padded with zeros as HMAC pads it.
+    // RFC 4231, test case 1. The key is padded with zeros, as in HMAC.
     let mut key = [0; 32];
     key[..20].fill(0x0b);
     assert_eq!(
@@ -200,7 +207,7 @@ fn a_digest_depends_on_the_key() {
 }
 
 #[test]
-fn debug_shows_no_key() {
+fn debug_output_hides_keys() {
     let shown = format!("{:?}", of_variable(HEX).unwrap());
     assert!(shown.len() < 20 && !shown.contains("0001"), "{shown}");
 }

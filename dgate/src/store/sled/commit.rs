@@ -1,10 +1,10 @@
-//! Group commit: whoever finds no flush under way makes one for all that has been written so far; the others wait
-//! for one that covers what they wrote. And what follows from a flush that failed.
+//! Group commit: a thread that finds no running flush starts one for all writes so far. Other threads wait for a flush
+//! that covers their writes. Also handles failed flushes.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Batches are counted; a batch is durable when the count of durable ones has reached it.
+/// Counts batches. A batch is durable when the count of durable batches has reached its number.
 #[derive(Default)]
 pub(super) struct Commit {
     written: AtomicU64,
@@ -19,12 +19,12 @@ struct State {
     failed: Option<String>,
 }
 
-/// Why a sync did not happen.
+/// Why a sync failed.
 #[derive(Debug)]
 pub(super) enum Failure<E> {
-    /// This call's own flush failed.
+    /// The flush of this call failed.
     Now(E),
-    /// An earlier one did, or that of another thread.
+    /// An earlier flush, or that of another thread, failed.
     Before(String),
 }
 
@@ -40,23 +40,23 @@ impl Commit {
         self.written.load(Ordering::Acquire)
     }
 
-    /// A batch can be read from now on. Only one thread at a time writes.
+    /// Records that a batch is readable. Only one thread at a time writes.
     pub(super) fn set_written(&self, sequence: u64) {
         self.written.store(sequence, Ordering::Release);
     }
 
-    /// Why nothing may be written any more, if so.
+    /// The reason why no more writes are allowed, if so.
     pub(super) fn failed(&self) -> Option<String> {
         self.state.lock().failed.clone()
     }
 
-    /// From now on nothing may be written. The first reason stays.
+    /// Forbids further writes. The first reason is kept.
     pub(super) fn fail(&self, reason: String) {
         self.state.lock().failed.get_or_insert(reason);
         self.changed.notify_all();
     }
 
-    /// Returns when all that is written at the time of the call is durable. `flush` gets the count that it covers.
+    /// Returns when all writes before the call are durable. `flush` gets the number of batches that it covers.
     pub(super) fn sync<E: std::fmt::Display>(
         &self,
         flush: impl FnOnce(u64) -> Result<(), E>,
@@ -78,7 +78,7 @@ impl Commit {
         state.flushing = true;
         drop(state);
 
-        // Read again: it covers what others have written while this thread waited.
+        // Read again, to include writes of other threads during the wait.
         let covers = self.written();
         let flushing = Flushing(self);
         let result = flush(covers);
@@ -93,7 +93,7 @@ impl Commit {
     }
 }
 
-/// Lets the others go on, also when a flush panics.
+/// Lets the waiting threads continue, even if a flush panics.
 struct Flushing<'a>(&'a Commit);
 
 impl Drop for Flushing<'_> {
@@ -125,7 +125,7 @@ mod tests {
                 };
                 commit.sync(flush).unwrap();
             });
-            // The first flush is under way and does not cover what is written now.
+            // The first flush is running and does not cover the following writes.
             in_flush.recv().unwrap();
             commit.set_written(9);
             for _ in 0..8 {
@@ -143,13 +143,13 @@ mod tests {
             go_on.send(()).unwrap();
         });
         assert_eq!(flushes.load(Ordering::Relaxed), 1);
-        // Nothing new, nothing to do.
+        // Without new writes, no flush is needed.
         let flush = |_| -> Result<(), Never> { panic!("no flush is needed") };
         commit.sync(flush).unwrap();
     }
 
     #[test]
-    fn after_a_flush_that_failed_none_is_tried() {
+    fn no_flush_after_a_failed_one() {
         let commit = Commit::default();
         commit.set_written(1);
         let failed = commit.sync(|_| Err("no disk"));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_that_panics_leaves_nobody_waiting() {
+    fn waiting_threads_continue_after_a_panicking_flush() {
         let commit = Commit::default();
         commit.set_written(1);
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {

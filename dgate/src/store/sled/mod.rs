@@ -1,14 +1,16 @@
-//! [`SledStore`]: the [`Store`] on disk, by sled 0.34, one process for each directory.
+//! [`SledStore`]: the [`Store`] on disk, based on sled 0.34. One process per directory.
 //!
 //! ```text
-//! <storage.path>/        mode 0700
-//!   lock                 held by the one process that has it open
-//!   state/               sled's files, and `synced`: how many batches have been acknowledged
-//!   state.damaged-<time> what did not open, moved aside; then DAMAGED says so and keeps the next start from being empty
+//! <storage.path>/        mode 0700, or the existing mode without permissions for other users
+//!   lock                 locked by the process that uses the storage
+//!   next                 locked by waiting processes
+//!   state/               sled's files, and `synced` with the number of acknowledged batches
+//!   state.damaged-<time> damaged data that was moved aside. The file DAMAGED then prevents a start without data
 //! ```
 //!
-//! What sled 0.34 needs from us is said where it is given: a real `fdatasync` ([`Inner::flush`]), a checksum and small
-//! pages ([`record`]), a count that notices a lost tail ([`open`]), and a disk that never fills up under it ([`space`]).
+//! sled 0.34 needs some additions, which are explained at their code: a real `fdatasync` ([`Inner::flush`]), checksums
+//! and small pages ([`record`]), a count that detects a lost tail ([`open`]), and a check for free disk space
+//! ([`space`]).
 
 mod commit;
 mod open;
@@ -17,6 +19,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
+use super::folder::settle;
 use super::{Batch, Store, StoreError, Visit};
 use ::sled as engine;
 use commit::{Commit, Failure};
@@ -29,26 +32,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives `kill -9` and power loss;
-/// damage is noticed and refused.
+/// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives `kill -9` and a power
+/// failure. Damage is detected and reported.
 pub struct SledStore {
     path: PathBuf,
-    /// Writers take it for themselves, so that readers see batches whole. `None` once it is closed.
+    /// Writers lock it exclusively, so that readers see complete batches. `None` after it was closed.
     inner: RwLock<Option<Arc<Inner>>>,
-    /// Held by the one who writes.
+    /// Held by the current writer.
     writing: Mutex<()>,
     commit: Commit,
     space: Space,
 }
 
 impl SledStore {
-    /// Opens the store in a directory, which is made (mode 0700) if need be, and checks all that is in it. Waits up
-    /// to `lock_timeout` for another process to end, as in a restart that overlaps.
+    /// Opens the store in a directory and checks all its content. If the directory does not exist, it is created with
+    /// mode 0700. Waits up to `lock_timeout` for another process to end, for example during an overlapping restart.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] after that time, [`StoreError::Damaged`] if anything in it is not what was written
-    /// (then it is moved aside, and every later start is refused until somebody decides),
-    /// [`StoreError::Version`] for another release's format.
+    /// [`StoreError::Locked`] after that time. [`StoreError::Damaged`] if the content is damaged; it is then moved
+    /// aside, and later starts fail until an administrator decides. [`StoreError::Version`] for the format of another
+    /// release.
     pub fn open(path: &Path, lock_timeout: Duration) -> Result<Self, StoreError> {
         Self::open_with(path, lock_timeout, Space::of_the_disk())
     }
@@ -79,7 +82,7 @@ impl SledStore {
         let inner = inner.as_ref().ok_or(StoreError::Closed)?;
         let from = record::entry(from);
         let to = to.map_or(record::END.to_vec(), record::entry);
-        // sled does not care for ranges that end before they start.
+        // sled does not handle ranges that end before their start.
         if from >= to {
             return Ok(());
         }
@@ -114,7 +117,7 @@ impl SledStore {
         open::damaged(&self.path, open::mismatch(stored))
     }
 
-    /// The operations of sled for a batch.
+    /// The sled operations for a batch.
     fn operations(
         &self,
         inner: &Inner,
@@ -145,7 +148,7 @@ impl SledStore {
                     let at = Chunked {
                         batch: sequence,
                         place,
-                        // A value has a limit far below what 32 bits count.
+                        // The size limit for values ensures that this fits into 32 bits.
                         count: value.len().div_ceil(CHUNK) as u32,
                     };
                     for (chunk_key, chunk) in at.keys().zip(value.chunks(CHUNK)) {
@@ -194,7 +197,7 @@ impl Store for SledStore {
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         batch.check()?;
-        // Other writers wait from here, readers only while the batch goes in.
+        // Other writers wait from here. Readers wait only while the batch is applied.
         let _turn = self.writing.lock();
         let inner = self.inner.read().clone().ok_or(StoreError::Closed)?;
         if let Some(reason) = self.commit.failed() {
@@ -211,8 +214,8 @@ impl Store for SledStore {
         let inner = open.as_ref().ok_or(StoreError::Closed)?;
         let applied = guarded(|| inner.db.apply_batch(operations));
         applied.map_err(|error| {
-            // It may be there in part, and nothing of it may ever become durable: what was acknowledged before is
-            // on disk, so the way back to it is to open the store again.
+            // The batch may be partly applied, and must never become durable. Everything acknowledged before is on
+            // disk, so opening the store again restores a valid state.
             let error = self.error(error);
             self.commit.fail(error.to_string());
             error
@@ -237,22 +240,28 @@ impl Store for SledStore {
         })
     }
 
+    fn is_wanted(&self) -> bool {
+        open::is_wanted(&self.path)
+    }
+
     fn close(&self) -> Result<(), StoreError> {
         let synced = self.sync();
-        // The lock goes with the last one that still flushes.
+        // The last thread that still flushes releases the lock.
         if self.inner.write().take().is_none() {
             return Ok(());
         }
+        // sled may have created files since the store was opened.
+        settle(&self.path);
         synced
     }
 }
 
-/// sled panics where others return an error; here that is one more way to fail.
+/// Converts panics into errors, because sled panics in some error cases.
 fn guarded<T>(call: impl FnOnce() -> engine::Result<T>) -> engine::Result<T> {
     catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| {
         let text = (panic.downcast_ref::<String>().map(String::as_str))
             .or_else(|| panic.downcast_ref::<&str>().copied());
-        let text = text.unwrap_or("it panicked");
+        let text = text.unwrap_or("sled panicked");
         Err(engine::Error::ReportableBug(text.to_owned()))
     })
 }

@@ -1,9 +1,10 @@
-//! Opening a store: the lock, the check of everything in it, and what becomes of one that is damaged.
+//! Opens a store: acquires the lock, checks all content, and moves a damaged store aside.
 
 use super::record::{self, Chunked, Record};
 use super::space::{MARGIN, Space};
 use super::{engine, guarded};
 use crate::store::StoreError;
+use crate::store::folder::{close_to_others, settle};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -12,41 +13,41 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 
-/// What sled keeps in memory of what is on disk. The state is small, and the control plane has its own copy.
+/// Size of sled's cache. The state is small, and the control plane has its own copy.
 const CACHE: u64 = 16 << 20;
 
-/// Between two looks at a lock that another process holds.
+/// Time between two attempts to lock the storage.
 const POLL: Duration = Duration::from_millis(50);
 
-/// sled's threads may keep its files for a moment after the last handle is gone.
+/// sled's threads may keep its files open for a moment after the last handle was dropped.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Dropped in this order: the lock goes last.
+/// The fields are dropped in this order: the lock must be last.
 pub(super) struct Inner {
     pub(super) db: engine::Db,
     /// sled's log, for [`flush`](Inner::flush).
     log: File,
     synced: File,
-    /// Up to where the log was long when room behind it was last reserved.
+    /// The length of the log when space behind its end was last reserved.
     reserved_at: AtomicU64,
     _lock: File,
 }
 
 impl Inner {
-    /// Makes the first `covers` batches durable, and notes that they are.
+    /// Makes the first `covers` batches durable, and records their number.
     pub(super) fn flush(&self, covers: u64) -> engine::Result<()> {
         self.db.flush()?;
-        // On Linux `flush` is a `sync_file_range`: neither the size of the file nor the cache of the drive is
-        // forced by it. Syncing any handle of the file syncs what all of them wrote.
+        // On Linux, sled's `flush` calls `sync_file_range`, which forces neither the file size nor the drive's cache to
+        // disk. Syncing any handle of the file syncs the writes of all handles.
         self.log.sync_data()?;
-        // Not synced itself: it may be behind after a power loss, and never ahead.
+        // Not synced itself. After a power failure, the number may be too low, but never too high.
         self.synced.write_all_at(&synced_record(covers), 0)?;
         Ok(())
     }
 
-    /// Gives the log blocks behind its end. sled finishes the splits of a write when somebody reads there next, so
-    /// reading writes, too; with these blocks it can, whoever else fills the disk. Without them (a file system that
-    /// does not reserve) there is still the margin of each write.
+    /// Reserves disk blocks behind the end of the log. sled completes page splits at the next read, so reads write too.
+    /// With these blocks, they work even if another process fills the disk. On file systems that cannot reserve space,
+    /// only the safety margin of each write remains.
     pub(super) fn reserve(&self) {
         #[cfg(target_os = "linux")]
         {
@@ -61,7 +62,7 @@ impl Inner {
         }
     }
 
-    /// Hands out the chunks of a large value; `false` if one is not what was written.
+    /// Passes on the chunks of a large value. Returns `false` if one is damaged.
     pub(super) fn join(&self, at: Chunked, mut with: impl FnMut(&[u8])) -> engine::Result<bool> {
         for key in at.keys() {
             let chunk = self.db.get(&key)?;
@@ -73,7 +74,7 @@ impl Inner {
         Ok(true)
     }
 
-    /// Looks at every entry, and returns how many batches are there.
+    /// Checks every entry, and returns the number of batches.
     fn check(&self) -> engine::Result<Result<u64, String>> {
         for entry in self.db.iter() {
             let (stored, value) = entry?;
@@ -89,11 +90,11 @@ impl Inner {
         let sequence = self.db.get(record::SEQUENCE_KEY)?;
         let sequence = sequence.and_then(|value| number(record::SEQUENCE_KEY, &value));
         let sequence = u64::from_le_bytes(sequence.unwrap_or_default());
-        // sled takes a damaged tail of its log for a write that a crash cut off, and drops it without a word.
+        // sled treats a damaged end of its log like an interrupted write, and drops it silently.
         let mut noted = [0; 12];
         let noted = match self.synced.read_exact_at(&mut noted, 0) {
             Ok(()) if synced_record(synced_count(&noted)) == noted => synced_count(&noted),
-            // Never written, or cut off by a power loss.
+            // Never written, or truncated by a power failure.
             _ => 0,
         };
         if noted > sequence {
@@ -106,7 +107,7 @@ impl Inner {
     }
 }
 
-/// The opened store, and how many batches have been written to it.
+/// Opens the store. Also returns the number of batches written to it.
 pub(super) fn open(
     path: &Path,
     lock_timeout: Duration,
@@ -116,14 +117,25 @@ pub(super) fn open(
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|error| io_error(path, error, space))?;
     let lock = lock(path, started, lock_timeout, space)?;
-    // The same lock: a damaged store is moved aside before another process can have it.
+    // A second handle of the same lock, because a damaged store must be moved aside before another process can open it.
     let held = lock.try_clone();
     let _held = held.map_err(|error| io_error(path, error, space))?;
     refuse_if_marked(path)?;
 
-    // Opening writes: sled's own summary of its log, and the end of the segment where the log ends.
+    // Opening also writes: sled's snapshot of its log, and the last segment of the log.
     space.check_room(path, MARGIN / 2)?;
     let state = path.join("state");
+    let made = DirBuilder::new().recursive(true).mode(0o750).create(&state);
+    made.map_err(|error| io_error(path, error, space))?;
+    // The inner folder too. It protects the data if the outer one belongs to another user.
+    for folder in [path, &state] {
+        if let Err(error) = close_to_others(folder) {
+            tracing::warn!(
+                path = %folder.display(), %error,
+                "other users can read the storage, and the gateway cannot change its permissions: run `chmod o-rwx` on it"
+            );
+        }
+    }
     let until = started + lock_timeout.max(LINGER);
     let open = || -> engine::Result<Result<(Inner, u64), Trouble>> {
         let db = open_engine(&state, until)?;
@@ -134,7 +146,7 @@ pub(super) fn open(
             .read(true)
             .write(true)
             .open(state.join("synced"))?;
-        // What has just been made must be found again, too.
+        // New directories must also be durable.
         for dir in [&state, path, parent(path)] {
             File::open(dir)?.sync_all()?;
         }
@@ -146,6 +158,7 @@ pub(super) fn open(
             _lock: lock,
         };
         inner.reserve();
+        settle(path);
         if let Err(trouble) = check_format(&inner.db)? {
             return Ok(Err(trouble));
         }
@@ -191,9 +204,9 @@ fn open_engine(state: &Path, until: Instant) -> engine::Result<engine::Db> {
         .mode(engine::Mode::LowSpace)
         .cache_capacity(CACHE)
         .segment_size(record::SEGMENT)
-        // No thread that flushes and cleans up on its own. What is acknowledged went through `Inner::flush`, and
-        // writes clean up as they go; a thread would write after the disk was looked at, and sled that meets a full
-        // disk can neither read on nor always be opened again.
+        // No background thread. Acknowledged writes went through `Inner::flush`, and writes clean up themselves. A
+        // thread would write after the check for free space, and sled may not be readable or may not open again after
+        // it has met a full disk.
         .flush_every_ms(None);
     loop {
         match config.open() {
@@ -205,7 +218,7 @@ fn open_engine(state: &Path, until: Instant) -> engine::Result<engine::Db> {
     }
 }
 
-/// A new store gets the format written into it.
+/// Checks the format. A new store gets the current one.
 fn check_format(db: &engine::Db) -> engine::Result<Result<(), Trouble>> {
     match db.get(record::FORMAT_KEY)? {
         Some(value) => match number(record::FORMAT_KEY, &value).map(u32::from_le_bytes) {
@@ -239,6 +252,9 @@ fn lock(
         read.ok().map(|_| text).filter(|text| !text.is_empty())
     };
     let mut told = false;
+    // Without this file, the current process does not know that another one waits, and keeps the lock until its
+    // shutdown is complete.
+    let next = options.open(path.join(NEXT)).ok();
     loop {
         match lock.try_lock() {
             Ok(()) => break,
@@ -249,6 +265,8 @@ fn lock(
                     let holder = holder.as_deref().unwrap_or("another process");
                     tracing::info!(limit = ?timeout, "waiting for {holder} to leave {}", path.display());
                 }
+                // Fails for a moment while the other process checks the file, and is then tried again.
+                let _ = next.as_ref().map(File::try_lock_shared);
                 std::thread::sleep(POLL.min(timeout));
             }
             Err(TryLockError::WouldBlock) => {
@@ -261,7 +279,7 @@ fn lock(
             Err(TryLockError::Error(error)) => return Err(io_error(&file, error, space)),
         }
     }
-    // For the message of whoever waits; the lock holds without it.
+    // For the message of a waiting process. The lock does not depend on it.
     let _ = lock
         .set_len(0)
         .and_then(|()| lock.rewind())
@@ -269,7 +287,16 @@ fn lock(
     Ok(lock)
 }
 
-/// Keeps what is damaged for whoever can still read it, and later starts from coming up empty.
+/// A process that waits for the lock holds a shared lock on this file.
+const NEXT: &str = "next";
+
+/// Whether a process waits for the lock.
+pub(super) fn is_wanted(path: &Path) -> bool {
+    let next = File::open(path.join(NEXT));
+    next.is_ok_and(|next| matches!(next.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+/// Moves damaged data aside, so that it can be recovered, and prevents later starts with an empty store.
 fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
     let now = OffsetDateTime::now_utc();
     let (hour, minute, second) = now.to_hms();
@@ -287,7 +314,7 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
         .find(|path| !path.exists())
         .expect("some number is free");
     let moved = (|| {
-        // First the mark: a crash in between must not lead to an empty start either.
+        // The mark is written first, because a crash in between must not lead to an empty start either.
         let mut mark = File::create(path.join(MARK))?;
         write!(mark, "{}\n{reason}\n", moved_to.display())?;
         mark.sync_all()?;
@@ -326,13 +353,13 @@ pub(super) fn damaged(path: &Path, reason: String) -> StoreError {
     }
 }
 
-/// Names the entry; its key is no secret, its value may be one.
+/// The message names the key of the entry, which is not secret. Its value may be.
 pub(super) fn mismatch(stored: &[u8]) -> String {
     let key = stored.get(1..).unwrap_or_default().escape_ascii();
     format!("the checksum of `{key}` does not match")
 }
 
-/// sled has no kind for it.
+/// sled has no error kind for this.
 fn is_lock(error: &io::Error) -> bool {
     error.to_string().contains("could not acquire lock")
 }

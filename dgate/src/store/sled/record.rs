@@ -1,24 +1,24 @@
-//! How entries lie in sled, format 1: a value with a checksum of our own, since sled's covers its pages on their way
-//! to the disk and not what is in them later, and large values in chunks, since sled writes pages above a quarter of
-//! a segment to files of their own that it never syncs.
+//! The record format of entries in sled, version 1. Values have their own checksum, because sled's checksums protect
+//! pages only on their way to the disk. Large values are split into chunks, because sled writes pages above a quarter
+//! of a segment to separate files that it never syncs.
 //!
 //! | key | value |
 //! | --- | --- |
 //! | `0` `format` | 4 bytes, little-endian, as all numbers in values |
-//! | `0` `sequence` | 8 bytes: counts the batches |
-//! | `1` key | kind 0 and the value, or kind 1 and where its chunks are: batch, place in the batch, how many |
+//! | `0` `sequence` | 8 bytes: the number of batches |
+//! | `1` key | kind 0 and the value, or kind 1 and the position of its chunks: batch, index in the batch, count |
 //! | `2` batch, place, chunk (8 + 4 + 4 bytes, big-endian) | kind 0 and up to [`CHUNK`] bytes |
 
 use crate::store::MAX_KEY;
 
-/// The format that this release writes and the only one that it reads.
+/// The format that this release writes and reads.
 pub(super) const FORMAT: u32 = 1;
 
-/// sled's unit of space. It is twice the default so that pages stay pages: see [`CHUNK`].
+/// sled's allocation unit. Twice the default, so that pages are never written to separate files: see [`CHUNK`].
 pub(super) const SEGMENT: usize = 1 << 20;
 
-/// The most bytes in one value of sled. A leaf holds at most 16 entries before it is split, some more after a merge;
-/// all of them together must stay below a quarter of a segment.
+/// Maximum size of a value in sled. A leaf has at most 16 entries before it is split, and some more after a merge. All
+/// of them together must stay below a quarter of a segment.
 pub(super) const CHUNK: usize = 8 << 10;
 
 const _: () = assert!(24 * (CHUNK + MAX_KEY + 64) < SEGMENT / 4);
@@ -28,17 +28,17 @@ pub(super) const SEQUENCE_KEY: &[u8] = b"\0sequence";
 const ENTRY: u8 = 1;
 const CHUNKS: u8 = 2;
 
-/// What stands before a payload: its kind and its checksum.
+/// The kind and the checksum before a payload.
 const HEAD: usize = 5;
 
-/// A decoded value of sled.
+/// A decoded sled value.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Record<'a> {
     Inline(&'a [u8]),
     Chunked(Chunked),
 }
 
-/// Where the chunks of a large value are.
+/// The position of the chunks of a large value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chunked {
     pub(super) batch: u64,
@@ -59,17 +59,17 @@ impl Chunked {
     }
 }
 
-/// The key of sled for a key of the store.
+/// The sled key for a key of the store.
 pub(super) fn entry(key: &[u8]) -> Vec<u8> {
     [&[ENTRY], key].concat()
 }
 
-/// The key of the store for a key of sled, if it is one of an entry.
+/// The store key for a sled key, if it belongs to an entry.
 pub(super) fn key_of(stored: &[u8]) -> Option<&[u8]> {
     stored.strip_prefix(&[ENTRY])
 }
 
-/// The range of all entries ends before this.
+/// The exclusive end of the range of all entries.
 pub(super) const END: &[u8] = &[ENTRY + 1];
 
 pub(super) fn inline(stored: &[u8], payload: &[u8]) -> Vec<u8> {
@@ -84,7 +84,7 @@ pub(super) fn chunked(stored: &[u8], at: Chunked) -> Vec<u8> {
     encode(1, stored, &payload)
 }
 
-/// `None` if it is not what was written under this key.
+/// `None` if the value is damaged or belongs to another key.
 pub(super) fn decode<'a>(stored: &[u8], value: &'a [u8]) -> Option<Record<'a>> {
     let (head, payload) = value.split_at_checked(HEAD)?;
     if head[1..] != checksum(head[0], stored, payload) {
@@ -109,7 +109,7 @@ fn encode(kind: u8, stored: &[u8], payload: &[u8]) -> Vec<u8> {
     value
 }
 
-/// Covers the key as well, so that a value under another one is noticed.
+/// Includes the key, so that a value under another key is detected.
 fn checksum(kind: u8, stored: &[u8], payload: &[u8]) -> [u8; 4] {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&[kind]);
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn detects_every_flipped_bit() {
         let at = Chunked {
             batch: 7,
             place: 1,

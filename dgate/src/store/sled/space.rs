@@ -1,27 +1,26 @@
-//! Looks at the disk before each write: sled 0.34 does not recover from a write that the disk refuses, so it must
-//! never meet one.
+//! Checks the free disk space before each write, because sled 0.34 does not recover from a failed write.
 
 use crate::store::StoreError;
 use rustix::fs::StatVfsMountFlags;
 use std::io;
 use std::path::Path;
 
-/// What must stay free whatever is written: a few segments, which sled fills in whole and also when it cleans up.
+/// Space that always stays free: a few segments, which sled writes completely, also when it cleans up.
 pub(super) const MARGIN: u64 = 8 << 20;
 
-/// A page is rewritten with every few entries that change in it, so a batch takes more than its own bytes.
+/// A batch needs more space than its own bytes, because sled writes a page again for every few changed entries.
 const FACTOR: u64 = 4;
 
-/// What the disk says.
+/// The free space of a disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Free {
-    /// Bytes for this user.
+    /// Bytes available for this user.
     pub(super) bytes: u64,
     /// Whether the file system is mounted read-only.
     pub(super) read_only: bool,
 }
 
-/// Asks the disk, or what a test puts in its place.
+/// Reads the free space, or calls a replacement in tests.
 pub(super) struct Space(Box<Ask>);
 
 type Ask = dyn Fn(&Path) -> io::Result<Free> + Send + Sync;
@@ -41,17 +40,17 @@ impl Space {
         Self(Box::new(ask))
     }
 
-    /// What is free, as far as it can be known.
+    /// The free space, if it can be determined.
     pub(super) fn free(&self, path: &Path) -> u64 {
         (self.0)(path).map_or(0, |free| free.bytes)
     }
 
-    /// Whether a batch of some bytes can be written.
+    /// Whether a batch of this size can be written.
     pub(super) fn check(&self, path: &Path, bytes: usize) -> Result<(), StoreError> {
         self.check_room(path, MARGIN + FACTOR * bytes as u64)
     }
 
-    /// Whether so much is free.
+    /// Whether this much space is free.
     pub(super) fn check_room(&self, path: &Path, needed: u64) -> Result<(), StoreError> {
         let free = (self.0)(path).map_err(|source| StoreError::Io {
             path: path.into(),

@@ -1,4 +1,4 @@
-//! The store on disk: what it keeps, what it refuses, and what it notices. What takes processes is in `tests/it`.
+//! Tests of the store on disk. Tests that need processes are in `tests/it`.
 
 use super::space::Free;
 use super::*;
@@ -31,7 +31,7 @@ fn all(store: &dyn Store) -> Vec<(Vec<u8>, Vec<u8>)> {
     found
 }
 
-/// Reproducible, so that a failure can be looked at.
+/// A reproducible random generator, so that failures can be debugged.
 struct Dice(u64);
 
 impl Dice {
@@ -44,7 +44,7 @@ impl Dice {
 }
 
 #[test]
-fn does_what_a_sorted_map_does_also_after_it_was_opened_again() {
+fn behaves_like_a_sorted_map_also_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = opened(&dir);
     let model = MemoryStore::new();
@@ -53,7 +53,7 @@ fn does_what_a_sorted_map_does_also_after_it_was_opened_again() {
         let mut batch = Batch::new();
         for _ in 0..dice.below(30) {
             let key = format!("{}/{}", dice.below(4), dice.below(60)).into_bytes();
-            // Around the size of a chunk, and far above.
+            // Around the size of a chunk, and far above it.
             let size = [0, 10, 300, CHUNK, CHUNK + 1, 5 * CHUNK][dice.below(6) as usize];
             let fill = dice.below(256) as u8;
             match dice.below(4) {
@@ -84,7 +84,7 @@ fn does_what_a_sorted_map_does_also_after_it_was_opened_again() {
         };
         assert_eq!(range(&store), range(&model), "round {round}: {from}..{to}");
     }
-    // Chunks of what was replaced and deleted are gone: as many are left as the values take.
+    // Chunks of replaced and deleted values must be gone: only those of the current values remain.
     let chunks = |size: usize| {
         if size > CHUNK {
             size.div_ceil(CHUNK)
@@ -101,7 +101,7 @@ fn does_what_a_sorted_map_does_also_after_it_was_opened_again() {
 }
 
 #[test]
-fn the_largest_values_and_keys_never_become_files_that_sled_does_not_sync() {
+fn largest_entries_stay_in_synced_files() {
     let dir = tempfile::tempdir().unwrap();
     let store = opened(&dir);
     let value: Vec<u8> = (0..MAX_VALUE).map(|i| (i / 3) as u8).collect();
@@ -135,7 +135,7 @@ fn the_largest_values_and_keys_never_become_files_that_sled_does_not_sync() {
 }
 
 #[test]
-fn the_directory_is_for_its_owner_only() {
+fn creates_a_private_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("deep/storage");
     let _store = SledStore::open(&path, AT_ONCE).unwrap();
@@ -144,7 +144,7 @@ fn the_directory_is_for_its_owner_only() {
 }
 
 #[test]
-fn a_second_one_waits_and_then_says_who_holds_it() {
+fn second_process_waits_and_names_the_lock_holder() {
     let dir = tempfile::tempdir().unwrap();
     let store = opened(&dir);
     put(&store, b"a", b"1").unwrap();
@@ -167,13 +167,13 @@ fn a_second_one_waits_and_then_says_who_holds_it() {
         store.close().unwrap();
         assert_eq!(next.join().unwrap().get(b"a").unwrap().unwrap(), b"1");
     });
-    // Closed for good.
+    // The store stays closed.
     assert!(matches!(store.get(b"a"), Err(StoreError::Closed)));
     assert!(matches!(put(&store, b"a", b""), Err(StoreError::Closed)));
     assert!(matches!(store.sync(), Err(StoreError::Closed)));
 }
 
-/// Writes through the back door, as a release with another format or a bad memory cell would.
+/// Writes directly to sled, to simulate another release or defective memory.
 fn meddle(dir: &TempDir, with: impl FnOnce(&engine::Db)) {
     let store = SledStore::open(dir.path(), Duration::from_secs(30)).unwrap();
     let inner = store.inner.read().clone().unwrap();
@@ -189,7 +189,7 @@ fn reopened(dir: &TempDir) -> StoreError {
 }
 
 #[test]
-fn another_format_is_refused_and_left_alone() {
+fn rejects_other_formats_without_changes() {
     let dir = tempfile::tempdir().unwrap();
     meddle(&dir, |db| {
         let format = record::inline(record::FORMAT_KEY, &7_u32.to_le_bytes());
@@ -203,7 +203,7 @@ fn another_format_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_value_is_noticed_when_read_and_when_opened() {
+fn detects_flipped_bits_on_read_and_open() {
     for large in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let store = opened(&dir);
@@ -229,7 +229,7 @@ fn a_flipped_bit_in_a_value_is_noticed_when_read_and_when_opened() {
     }
 }
 
-/// It is moved aside once, no later start is empty, and going on takes a decision.
+/// The data is moved aside once, no later start is empty, and only a manual decision resolves it.
 fn refused_as_damaged(dir: &TempDir) {
     let first = reopened(dir);
     let StoreError::Damaged {
@@ -271,8 +271,8 @@ fn filled(dir: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
 }
 
 #[test]
-fn damage_on_the_disk_is_never_served() {
-    // Wherever it is in the file: the store opens with everything, or it does not open.
+fn never_returns_damaged_data() {
+    // For damage at any position, the store opens with all entries or does not open.
     let used = {
         let dir = tempfile::tempdir().unwrap();
         let (_, bytes) = filled(&dir);
@@ -304,11 +304,11 @@ fn damage_on_the_disk_is_never_served() {
 }
 
 #[test]
-fn a_log_that_was_cut_off_or_lost_is_noticed() {
+fn detects_truncated_and_missing_logs() {
     for keep in [0, 1000, 20_000] {
         let dir = tempfile::tempdir().unwrap();
         let (log, bytes) = filled(&dir);
-        // Without sled's own snapshot it reads the log alone, and takes what is missing for a crash.
+        // Without its snapshot, sled reads only the log, and treats missing data like a crash.
         for entry in fs::read_dir(dir.path().join("state")).unwrap().flatten() {
             if entry.file_name().to_string_lossy().starts_with("snap.") {
                 fs::remove_file(entry.path()).unwrap();
@@ -320,7 +320,7 @@ fn a_log_that_was_cut_off_or_lost_is_noticed() {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_before_anything_changes() {
+fn rejects_writes_on_a_full_disk_without_changes() {
     let dir = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(1 << 30));
     let asked = free.clone();
@@ -347,7 +347,7 @@ fn a_full_disk_refuses_writes_before_anything_changes() {
     );
     assert_eq!(store.get(b"a").unwrap().unwrap(), b"1");
     store.sync().unwrap();
-    // Enough for a small one, too little for a large one.
+    // Enough space for a small value, but not for a large one.
     free.store(space::MARGIN + 4096, Ordering::Relaxed);
     assert!(put(&store, b"b", &[0; 4096]).is_err());
     put(&store, b"a", b"2").unwrap();
@@ -356,10 +356,10 @@ fn a_full_disk_refuses_writes_before_anything_changes() {
 }
 
 #[test]
-fn a_disk_that_became_read_only_or_is_gone_refuses_writes() {
+fn rejects_writes_on_read_only_and_missing_disks() {
     let dir = tempfile::tempdir().unwrap();
     let asked = AtomicU64::new(0);
-    // Once by opening, then by each write.
+    // First while opening, and then for each write.
     let space = Space::new(move |_| match asked.fetch_add(1, Ordering::Relaxed) {
         0 => Ok(Free {
             bytes: 1 << 30,
@@ -380,7 +380,7 @@ fn a_disk_that_became_read_only_or_is_gone_refuses_writes() {
 }
 
 #[test]
-fn after_a_sync_that_failed_it_is_only_read() {
+fn accepts_only_reads_after_a_failed_sync() {
     let dir = tempfile::tempdir().unwrap();
     let store = opened(&dir);
     put(&store, b"a", b"1").unwrap();
@@ -397,7 +397,7 @@ fn after_a_sync_that_failed_it_is_only_read() {
 }
 
 #[test]
-fn readers_see_a_batch_whole() {
+fn readers_see_complete_batches() {
     let dir = tempfile::tempdir().unwrap();
     let store = opened(&dir);
     let done = AtomicU64::new(0);

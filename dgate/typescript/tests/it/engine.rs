@@ -18,7 +18,7 @@ fn compile(source: &str, language: Language) -> Transpiled {
     transpile("test", source, language).unwrap_or_else(|faults| panic!("{faults:?} in:\n{source}"))
 }
 
-/// JSON of the export `v` of the module `main`, or the exception.
+/// Returns the export `v` of the module `main` as JSON, or the exception.
 pub(crate) fn run(modules: &[(&str, &str)]) -> Result<String, String> {
     let sources: HashMap<&str, &str> = modules.iter().copied().collect();
     let (mut resolver, mut loader) = (BuiltinResolver::default(), BuiltinLoader::default());
@@ -44,7 +44,7 @@ pub(crate) fn run(modules: &[(&str, &str)]) -> Result<String, String> {
     })
 }
 
-/// Stack of the exception that the module throws.
+/// Returns the stack of the exception that the module throws.
 pub(crate) fn stack(code: &str) -> String {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();

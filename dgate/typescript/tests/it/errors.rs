@@ -1,4 +1,4 @@
-//! What is wrong with a source, and where.
+//! Tests of errors and their positions.
 
 use dgate_typescript::{Language, transpile};
 
@@ -14,7 +14,7 @@ fn check(cases: &[(&str, &[&str])], language: Language) {
 }
 
 #[test]
-fn syntax_errors_have_their_place() {
+fn syntax_errors_have_positions() {
     let cases: &[(&str, &[&str])] = &[
         (
             "const a = 1;\nexport const b = ;\n",
@@ -67,7 +67,7 @@ fn all_errors_are_reported_in_order_and_once() {
                 "let a; let a;\nimport fs = require('fs');\nfunction b(c) { let c; }\n",
                 &[
                     "1:12: `a` is already declared",
-                    "2:1: there is no `require` here: write `import fs from 'fs'`",
+                    "2:1: `require` is not supported: write `import fs from 'fs'`",
                     "3:21: `c` is already declared",
                 ],
             ),
@@ -77,7 +77,7 @@ fn all_errors_are_reported_in_order_and_once() {
 }
 
 #[test]
-fn the_end_of_a_fault_is_known() {
+fn errors_have_an_end_position() {
     let faults = transpile("test", "let abc;\nlet abc;", Language::TypeScript).unwrap_err();
     let fault = &faults[0];
     assert_eq!(
@@ -87,7 +87,7 @@ fn the_end_of_a_fault_is_known() {
 }
 
 #[test]
-fn a_bad_token_is_reported_on_its_line() {
+fn invalid_tokens_are_reported_on_their_line() {
     let faults = faults(
         "export const a = 1;\n\n\nlet 9x = 2;\n",
         Language::TypeScript,
@@ -169,7 +169,7 @@ fn redeclarations_are_errors() {
 }
 
 #[test]
-fn what_may_be_declared_again_may() {
+fn accepts_valid_redeclarations() {
     let both = [
         "var a; var a; { var a; }",
         "let a; { let a; { let a; } } for (let a;;) { let a; break; }",
@@ -202,12 +202,12 @@ fn what_may_be_declared_again_may() {
 }
 
 #[test]
-fn what_a_module_can_not_have_is_named() {
+fn reports_unsupported_syntax() {
     check(
         &[
             (
                 "import fs = require(\"fs\");",
-                &["1:1: there is no `require` here: write `import fs from \"fs\"`"],
+                &["1:1: `require` is not supported: write `import fs from \"fs\"`"],
             ),
             (
                 "const a = 1;\nexport = a;",
@@ -245,7 +245,7 @@ fn what_a_module_can_not_have_is_named() {
 }
 
 #[test]
-fn typescript_in_javascript_is_named() {
+fn reports_typescript_in_javascript() {
     for (source, place) in [
         ("export const a: number = 1;", "1:15"),
         ("interface A {}\nexport const a = 1;", "1:1"),
@@ -255,7 +255,7 @@ fn typescript_in_javascript_is_named() {
         let expected = format!("{place}: this is TypeScript, and the module is JavaScript");
         assert_eq!(faults(source, Language::JavaScript), [expected]);
     }
-    // What is wrong in both is no matter of languages.
+    // An error in both languages does not depend on the language.
     assert_eq!(
         faults("let a = ;", Language::JavaScript),
         ["1:9: expression expected"]
@@ -263,7 +263,7 @@ fn typescript_in_javascript_is_named() {
 }
 
 #[test]
-fn a_byte_order_mark_moves_nothing() {
+fn byte_order_mark_does_not_change_positions() {
     assert_eq!(
         faults("\u{feff}let a = ;", Language::TypeScript),
         ["1:9: expression expected"]

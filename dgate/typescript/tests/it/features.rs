@@ -1,8 +1,8 @@
-//! Every feature of TypeScript that leaves something behind, by what the compiled module does.
+//! Tests every TypeScript feature that affects the generated code, by running it.
 
 use crate::engine::{run, typescript};
 
-/// Name, TypeScript that declares `v`, JSON of `v`.
+/// Name, TypeScript code that declares `v`, and the JSON of `v`.
 const FEATURES: &[(&str, &str, &str)] = &[
     (
         "enum",
@@ -325,7 +325,7 @@ class C { @twice run(n: number) { return n + 1; } } const v = new C().run(4);",
 ];
 
 #[test]
-fn features_do_what_tsc_makes_them_do() {
+fn features_behave_as_with_tsc() {
     let mut wrong = Vec::new();
     for (name, source, expected) in FEATURES {
         let module = typescript(&format!("{source}\nexport {{ v }};\n"));

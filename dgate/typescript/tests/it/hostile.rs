@@ -1,4 +1,4 @@
-//! Sources that are wrong on purpose: whatever comes in, the process goes on.
+//! Tests with malicious and damaged sources. The process must survive.
 
 use dgate_typescript::{Language, transpile};
 
@@ -29,7 +29,7 @@ for (let i = 0, j; i < 1; i++, j--) switch (i) { case 0: default: do { } while (
 export const lazy = () => import('./lazy'); export { f as "quoted name", def };
 "#;
 
-/// Small, seeded, the same on every machine.
+/// A small random generator with a seed. Its results are the same on every machine.
 struct Random(u64);
 
 impl Random {
@@ -71,7 +71,7 @@ fn the_sample_compiles() {
 }
 
 #[test]
-fn truncated_sources_are_survived() {
+fn survives_truncated_sources() {
     for end in (0..SAMPLE.len())
         .filter(|&end| SAMPLE.is_char_boundary(end))
         .step_by(3)
@@ -81,7 +81,7 @@ fn truncated_sources_are_survived() {
 }
 
 #[test]
-fn mutated_sources_are_survived() {
+fn survives_mutated_sources() {
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
     let pieces: Vec<char> = "(){}[]<>`'\"/\\*!?:;,.=+-@#$&|~^%0a \n\r\t\u{2028}\u{feff}é😀\0"
         .chars()
@@ -106,7 +106,7 @@ fn mutated_sources_are_survived() {
 }
 
 #[test]
-fn shuffled_tokens_are_survived() {
+fn survives_shuffled_tokens() {
     let mut random = Random(0x2545_f491_4f6c_dd1d);
     let tokens: Vec<&str> = SAMPLE
         .split_inclusive(|c: char| !c.is_alphanumeric())
@@ -120,7 +120,7 @@ fn shuffled_tokens_are_survived() {
 }
 
 #[test]
-fn deep_nesting_is_survived() {
+fn survives_deep_nesting() {
     let shapes: &[(&str, &str, &str)] = &[
         ("(", "1", ")"),
         ("[", "1", "]"),
@@ -204,7 +204,7 @@ fn deep_nesting_is_survived() {
 }
 
 #[test]
-fn what_is_too_deep_says_so() {
+fn reports_excessive_nesting() {
     for source in ["(".repeat(1000), format!("x = {}a", "a + ".repeat(3000))] {
         let faults = transpile("deep", &source, Language::JavaScript).unwrap_err();
         assert_eq!(faults[0].message, "nested too deeply");
@@ -213,7 +213,7 @@ fn what_is_too_deep_says_so() {
 }
 
 #[test]
-fn reasonable_depth_is_taken() {
+fn accepts_reasonable_nesting() {
     let sum = format!("export const v = {}1;", "1 + ".repeat(900));
     let nested = format!(
         "export const v = {}1{};",

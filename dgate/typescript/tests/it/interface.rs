@@ -1,10 +1,10 @@
-//! Imports and exports, as the caller needs them to link modules and to find hooks.
+//! Tests of the imports and exports that callers need to link modules and to find hooks.
 
 use dgate_typescript::{DefaultExport, ExportFrom, ImportKind, Imported, Transpiled};
 
 use crate::engine::{javascript, run, typescript};
 
-/// `kind specifier@place [asked as local@place, …]` of each import.
+/// Formats each import as `kind specifier@position [name as local@position, …]`.
 fn imports(module: &Transpiled) -> Vec<String> {
     let one = |import: &dgate_typescript::Import| {
         let names: Vec<String> = import
@@ -52,7 +52,7 @@ fn exports(module: &Transpiled) -> Vec<String> {
     module.exports.iter().map(one).collect()
 }
 
-/// Names of a default export that is an object, and whether there may be more.
+/// The names in a default export that is an object, and whether it may have more.
 fn object(module: &Transpiled) -> (Vec<&str>, bool) {
     match &module.default_export {
         Some(DefaultExport::Object { properties, open }) => (
@@ -67,7 +67,7 @@ fn object(module: &Transpiled) -> (Vec<&str>, bool) {
 }
 
 #[test]
-fn imports_are_listed_with_their_places() {
+fn lists_imports_with_positions() {
     let source = "\
 import def, { a, b as c, default as d, \"odd name\" as e } from './m';
 import * as ns from \"./n\";
@@ -87,7 +87,7 @@ console.log(def, a, c, d, e, ns, first, rest);
 }
 
 #[test]
-fn type_only_and_unused_imports_are_gone() {
+fn omits_type_only_and_unused_imports() {
     for source in [
         "import type { Context, GatewayError } from 'dgate';",
         "import { type Context } from 'dgate'; type C = Context;",
@@ -101,8 +101,8 @@ fn type_only_and_unused_imports_are_gone() {
         let module = typescript(&format!(
             "{source}\nexport const requestHandler = () => 'ok';"
         ));
-        // An `import { type T }` keeps its module for its side effects in `tsc` as well, if so set;
-        // here nothing of it stays.
+        // With some settings, `tsc` keeps the import of the module for `import { type T }` because of its side effects.
+        // This compiler removes it.
         assert_eq!(
             imports(&module),
             Vec::<String>::new(),
@@ -117,7 +117,7 @@ fn type_only_and_unused_imports_are_gone() {
 }
 
 #[test]
-fn exports_are_listed_with_their_places() {
+fn lists_exports_with_positions() {
     let source = "\
 export const { p, q: [r, ...s], ...t } = { q: [1] };
 export let u = 1, v = 2; export function w() {} export class X {}
@@ -156,7 +156,7 @@ export { a, b as c, default } from './r'; export * from './s'; export * as all f
 }
 
 #[test]
-fn typescript_declarations_are_exports_if_they_leave_a_value() {
+fn lists_typescript_declarations_with_a_value_as_exports() {
     let module = typescript(
         "export enum E { A } export const enum F { B } export namespace N { export const a = 1; }
          export namespace Types { export type T = 1 } export interface I {} export type T = 1;
@@ -173,7 +173,7 @@ fn typescript_declarations_are_exports_if_they_leave_a_value() {
 }
 
 #[test]
-fn hooks_of_a_default_export_are_listed() {
+fn lists_hooks_of_a_default_export() {
     let hooks = "{ async requestHandler(ctx) {}, 'responseModifier': () => 1, errorHandler, get g() { return 1; }, set s(x) {}, ['lit']: 2 }";
     let expected = (
         vec![
@@ -208,7 +208,7 @@ fn hooks_of_a_default_export_are_listed() {
 }
 
 #[test]
-fn other_default_exports_say_what_they_are() {
+fn classifies_other_default_exports() {
     for (source, expected) in [
         ("export default async () => {};", DefaultExport::Function),
         ("export default function f() {}", DefaultExport::Function),
@@ -239,7 +239,7 @@ fn other_default_exports_say_what_they_are() {
 }
 
 #[test]
-fn dynamic_imports_are_listed() {
+fn lists_dynamic_imports() {
     let source = "import('./a').then(() => import(`./b`));\nconst f = (n) => import(n + '.js');";
     for module in [javascript(source), typescript(source)] {
         let found: Vec<(Option<&str>, String)> = module

@@ -1,4 +1,4 @@
-//! Tests of the public API. Where it matters what the code does, the engine of the gateway runs it.
+//! Tests of the public API. Tests of the generated code run it in the gateway's engine.
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 

@@ -1,10 +1,10 @@
-//! Exceptions of compiled code lead back to the source.
+//! Tests that exceptions in generated code refer to positions in the source.
 
 use dgate_typescript::{Language, transpile};
 
 use crate::engine::{javascript, stack, typescript};
 
-/// Line and column of each frame in the module.
+/// The line and column of each frame in the module.
 fn frames(stack: &str) -> Vec<(u32, u32)> {
     let places = stack.lines().filter_map(|line| line.split("main:").nth(1));
     places
@@ -16,7 +16,7 @@ fn frames(stack: &str) -> Vec<(u32, u32)> {
 }
 
 #[test]
-fn an_exception_is_traced_to_its_line_and_column() {
+fn maps_exceptions_to_lines_and_columns() {
     let source = "\
 interface Gone {
     a: string;
@@ -57,14 +57,14 @@ go(new Worker(Level.High));
         stack(&module.code)
     );
     assert_eq!(places[0].0, 13);
-    // The engine points behind the parenthesis of a `new`.
+    // For a `new` expression, the engine reports the position after the parenthesis.
     assert!(places[0].1.starts_with("text as"), "{places:?}");
     assert_eq!(places[1].0, 18);
     assert_eq!(places[2].0, 19);
 }
 
 #[test]
-fn javascript_is_left_as_it_is() {
+fn keeps_javascript_unchanged() {
     let source = "// a comment\n  export   const a = ( 1 )\r\n\n;export default a\n";
     let module = javascript(source);
     assert_eq!((module.code.as_str(), module.map.is_none()), (source, true));
@@ -73,7 +73,7 @@ fn javascript_is_left_as_it_is() {
 }
 
 #[test]
-fn every_token_of_a_line_maps_to_that_line() {
+fn maps_every_token_to_its_line() {
     let source: String = (0..200)
         .map(|n| format!("export const a{n}: number = f({n} as any, 'ü{n}');\n"))
         .collect();
@@ -96,7 +96,7 @@ fn every_token_of_a_line_maps_to_that_line() {
 }
 
 #[test]
-fn code_of_the_compiler_has_no_place() {
+fn generated_helpers_have_no_position() {
     let module = typescript("const d = (c: any) => c;\n@d class A {}\nexport { A };\n");
     let line = module
         .code
@@ -107,7 +107,7 @@ fn code_of_the_compiler_has_no_place() {
 }
 
 #[test]
-fn lowered_javascript_has_a_map() {
+fn transformed_javascript_has_a_source_map() {
     let source = "class A { accessor x = 1 }\n\nnew A().x.y.z;\n";
     let module = transpile("test", source, Language::JavaScript).unwrap();
     let map = module.map.expect("a source map");

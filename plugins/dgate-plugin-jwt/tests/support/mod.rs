@@ -1,4 +1,4 @@
-//! Signs tokens, good and bad, and sends them through a pipeline.
+//! Signs valid and invalid tokens, and sends them through a pipeline.
 
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::hmac;
@@ -7,7 +7,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature as sig;
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use dgate_core::consumer::{Consumer, Consumers, Credential};
 use dgate_core::{Body, Error, ErrorKind, ModuleLayer, Pipeline, Plugin, Request, Response, Setup};
 use dgate_plugin_jwt::{Jwt, JwtConfig};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tower::{ServiceExt, service_fn};
 
-/// A key that signs.
+/// A signing key.
 pub(crate) enum Signer {
     Secret(Vec<u8>),
     Rsa(Box<RsaKeyPair>),
@@ -25,7 +25,7 @@ pub(crate) enum Signer {
 }
 
 impl Signer {
-    /// A new key for an algorithm.
+    /// Generates a key for an algorithm.
     pub(crate) fn new(algorithm: &str) -> Self {
         match &algorithm[..2] {
             "HS" => Self::Secret(b"0123456789abcdef".repeat(4)),
@@ -42,7 +42,7 @@ impl Signer {
         }
     }
 
-    /// The public key as key sets have it, without `kid` and `alg`.
+    /// The public key as in key sets, without `kid` and `alg`.
     pub(crate) fn jwk(&self) -> Value {
         match self {
             Self::Secret(secret) => json!({"kty": "oct", "k": b64(secret)}),
@@ -62,7 +62,7 @@ impl Signer {
         }
     }
 
-    /// The public key as key sets have it, with these further parameters.
+    /// The public key as in key sets, with additional parameters.
     pub(crate) fn jwk_with(&self, more: Value) -> Value {
         let mut jwk = self.jwk();
         let more = more.as_object().unwrap().clone();
@@ -70,7 +70,7 @@ impl Signer {
         jwk
     }
 
-    /// The public key as X.509 has it.
+    /// The public key as X.509 in DER.
     pub(crate) fn der(&self) -> Vec<u8> {
         match self {
             Self::Secret(_) => panic!("a secret has no public key"),
@@ -82,7 +82,8 @@ impl Signer {
 
     /// The public key in PEM.
     pub(crate) fn pem(&self) -> String {
-        pem::encode(&pem::Pem::new("PUBLIC KEY", self.der()))
+        let text = STANDARD.encode(self.der());
+        format!("-----BEGIN PUBLIC KEY-----\n{text}\n-----END PUBLIC KEY-----\n")
     }
 
     /// A credential with this key.
@@ -95,14 +96,14 @@ impl Signer {
         }
     }
 
-    /// A token with this header and these claims, as text: what is wrong in them stays so.
+    /// Signs a token with this header and these claims, which may be invalid.
     pub(crate) fn sign_text(&self, algorithm: &str, header: &str, claims: &str) -> String {
         let message = format!("{}.{}", b64(header), b64(claims));
         let signature = self.signature(algorithm, message.as_bytes());
         format!("{message}.{}", b64(signature))
     }
 
-    /// A token with these claims beside good ones; `null` takes one away.
+    /// Signs a token with valid claims, and replaces these. `null` removes a claim.
     pub(crate) fn sign(&self, algorithm: &str, header: Value, claims: Value) -> String {
         let mut all = json!({"alg": algorithm, "typ": "JWT"});
         let header = header.as_object().unwrap().clone();
@@ -134,7 +135,7 @@ impl Signer {
     }
 }
 
-/// What HMAC makes of a message.
+/// The HMAC of a message.
 pub(crate) fn mac(algorithm: &str, secret: &[u8], message: &[u8]) -> Vec<u8> {
     let method = match algorithm {
         "HS384" => hmac::HMAC_SHA384,
@@ -149,13 +150,13 @@ pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// That many seconds from now, as claims have times.
+/// The time in this many seconds, as in claims.
 pub(crate) fn in_seconds(seconds: i64) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     i64::try_from(now.as_secs()).unwrap() + seconds
 }
 
-/// Good claims of `them`, with others; `null` takes one away.
+/// Valid claims of the issuer `them`, with these replaced. `null` removes a claim.
 pub(crate) fn good(claims: Value) -> Value {
     let mut all = json!({"iss": "them", "sub": "ann", "aud": "us", "exp": in_seconds(300)});
     let claims = claims.as_object().unwrap().clone();
@@ -164,13 +165,13 @@ pub(crate) fn good(claims: Value) -> Value {
     all
 }
 
-/// The plugin with this configuration.
+/// Creates the plugin with this configuration.
 pub(crate) fn plugin(config: Value) -> Jwt {
     let config: JwtConfig = serde_json::from_value(config).unwrap();
     Jwt::new(config, &Setup::default()).unwrap()
 }
 
-/// The plugin with this configuration and a consumer `ann` with these keys of tokens.
+/// A stack with this configuration, whose consumer `ann` has these token keys.
 pub(crate) fn of_ann(config: Value, credentials: Vec<Value>) -> Pipeline {
     let credentials = credentials.into_iter().map(|jwt| {
         let credential: Credential = serde_json::from_value(json!({"jwt": jwt})).unwrap();
@@ -183,7 +184,7 @@ pub(crate) fn of_ann(config: Value, credentials: Vec<Value>) -> Pipeline {
     stack(plugin(config).among(all.into()))
 }
 
-/// The plugin over a service that answers with the headers that it got.
+/// The plugin in front of a service that responds with the headers of the request.
 pub(crate) fn stack(jwt: Jwt) -> Pipeline {
     let end = service_fn(|req: Request| async move {
         let mut response = Response::new(Body::empty());
@@ -195,7 +196,7 @@ pub(crate) fn stack(jwt: Jwt) -> Pipeline {
         .service(end)
 }
 
-/// One request with these values of `Authorization`: the headers that the service got.
+/// Sends a request with these values of `Authorization`. Returns the headers that the service received.
 pub(crate) async fn send(stack: &Pipeline, authorization: &[&str]) -> Result<HeaderMap, Error> {
     let mut request = http::Request::get("/").body(Body::empty()).unwrap();
     for value in authorization {
@@ -208,12 +209,12 @@ pub(crate) async fn send(stack: &Pipeline, authorization: &[&str]) -> Result<Hea
         .map_err(Error::classify)
 }
 
-/// One request with a token: the headers that the service got.
+/// Sends a request with a token. Returns the headers that the service received.
 pub(crate) async fn bear(stack: &Pipeline, token: &str) -> Result<HeaderMap, Error> {
     send(stack, &[&format!("Bearer {token}")]).await
 }
 
-/// Why a token is refused, as the client reads it.
+/// The reason for the rejection of a token, as sent to the client.
 #[track_caller]
 pub(crate) fn reason(result: Result<HeaderMap, Error>) -> String {
     let error = result.expect_err("the token is accepted");
@@ -225,7 +226,7 @@ pub(crate) fn reason(result: Result<HeaderMap, Error>) -> String {
     text.trim_end_matches('"').to_owned()
 }
 
-/// What `WWW-Authenticate` says.
+/// The value of `WWW-Authenticate`.
 pub(crate) fn challenge(error: &Error) -> &str {
     let mut all = error.headers().iter();
     let (_, value) = all.find(|(name, _)| name == "www-authenticate").unwrap();

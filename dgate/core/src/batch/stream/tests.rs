@@ -1,4 +1,4 @@
-//! Against real sockets.
+//! Tests with real sockets.
 
 use super::*;
 use crate::batch::{MOST_SENDS, start, strictly};
@@ -38,7 +38,7 @@ async fn small_writes_wait_for_the_tasks_that_are_ready() {
 }
 
 #[tokio::test]
-async fn a_strict_flush_a_shutdown_and_a_full_batch_send_at_once() {
+async fn strict_flush_shutdown_and_full_batch_send_at_once() {
     started().await;
     let (mut near, far) = pair().await;
     near.write_all(b"one").await.expect("it is copied");
@@ -60,7 +60,7 @@ async fn a_strict_flush_a_shutdown_and_a_full_batch_send_at_once() {
 }
 
 #[tokio::test]
-async fn what_waits_is_sent_though_the_stream_and_the_runtime_end() {
+async fn waiting_bytes_are_sent_after_the_stream_and_the_runtime_end() {
     let (mut near, mut far) = std::thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -90,7 +90,7 @@ async fn what_waits_is_sent_though_the_stream_and_the_runtime_end() {
     assert_eq!(&read, b"words");
 }
 
-/// A receiver that reads nothing at first, and writes of all sizes: nothing is lost, doubled or out of order.
+/// The receiver reads nothing at first, and writes have all sizes: no bytes are lost, repeated or reordered.
 async fn in_order() {
     let (near, mut far) = pair().await;
     SockRef::from(near.as_ref())
@@ -112,7 +112,7 @@ async fn in_order() {
                 break;
             }
         }
-        // Not shut down: what waits is sent by reads too.
+        // Without a shutdown, reads send the waiting bytes.
         near.read_to_end(&mut Vec::new()).await
     });
     let mut read = vec![0; all.len()];
@@ -123,18 +123,18 @@ async fn in_order() {
 }
 
 #[tokio::test]
-async fn order_holds_in_a_batch() {
+async fn keeps_order_in_a_batch() {
     started().await;
     in_order().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn order_holds_without_one() {
+async fn keeps_order_without_a_batch() {
     in_order().await;
 }
 
 #[tokio::test]
-async fn who_wrote_learns_of_an_error() {
+async fn reports_errors_to_the_writer() {
     started().await;
     let (mut near, far) = pair().await;
     SockRef::from(&far)

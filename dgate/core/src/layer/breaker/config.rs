@@ -1,49 +1,49 @@
-//! What a circuit breaker can be told.
+//! The configuration of a circuit breaker.
 
 use crate::units::{Duration, Statuses};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A circuit breaker: stops asking what has been failing, for a while. Off when absent.
+/// Circuit breaker: stops requests to failing endpoints for a while. Off by default.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BreakerConfig {
-    /// How far back calls count. Default 10s.
+    /// Time window of the statistics. Default 10s.
     pub window: Duration,
-    /// Calls in the window below which no ratio opens it. Default 20.
+    /// Minimum number of requests in the window before a ratio opens the breaker. Default 20.
     #[schemars(range(min = 1, max = 100_000))]
     pub min_requests: u32,
-    /// Share of failed calls that opens it. Default 0.5.
+    /// Ratio of failed requests that opens the breaker. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub error_ratio: f64,
-    /// A call that takes at least this long to the head of its answer is slow. Default none: no call is.
+    /// Response time at which a request counts as slow. Off by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_call: Option<Duration>,
-    /// Share of slow calls that opens it. Default 0.5.
+    /// Ratio of slow requests that opens the breaker. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub slow_ratio: f64,
-    /// Failures one after the other that open it, however few calls there were. Default none.
+    /// Number of consecutive failures that opens the breaker, whatever the ratio is. Default none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub consecutive_failures: Option<u32>,
-    /// Answers that are failures, besides no answer at all. Default 500-599.
+    /// Response statuses that count as failures. A missing response also counts. Default 500-599.
     pub failure_statuses: Vec<Statuses>,
-    /// How long it stays open the first time; twice as long each time that the probes after it fail. Default 5s.
+    /// Time that the breaker stays open. It doubles whenever the test requests fail. Default 5s.
     pub open_for: Duration,
-    /// The longest that it stays open. Default 60s.
+    /// Maximum time that the breaker stays open. Default 60s.
     pub max_open_for: Duration,
-    /// Probes that are let through after that; when all of them succeed, it closes. Default 3.
+    /// Number of test requests when `open_for` has passed. If all of them succeed, the breaker closes. Default 3.
     #[schemars(range(min = 1, max = 1000))]
     pub half_open_requests: u32,
-    /// `endpoint`: one for each endpoint, and others take over; `service`: one for all of them. Default endpoint.
+    /// `endpoint`: one breaker for each endpoint. `service`: one for the whole service. Default endpoint.
     pub scope: Scope,
-    /// What answers instead of 503 `circuit_open`.
+    /// Response instead of 503 `circuit_open`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fallback: Option<FallbackConfig>,
 }
 
-/// What a circuit breaker is for.
+/// What a circuit breaker protects.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -55,19 +55,19 @@ pub enum Scope {
     Service,
 }
 
-/// An answer or another service, for when the circuit is open.
+/// A fixed response or another service, for an open circuit.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct FallbackConfig {
-    /// The status of an answer. Default 503.
+    /// Status of the response. Default 503.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 200, max = 599))]
     pub status: Option<u16>,
-    /// The body of an answer. Text, or JSON when it is an object or a list.
+    /// Body of the response. Its type is JSON for a JSON object or list, and otherwise plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
-    /// A service of the same namespace that takes the request instead; its own fallback is not followed.
+    /// Service of the same namespace that gets the request instead. Its own fallback is not used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
 }
@@ -92,12 +92,12 @@ impl Default for BreakerConfig {
 }
 
 impl BreakerConfig {
-    /// Sets the calls below which no ratio opens it.
+    /// Sets the minimum number of calls before a ratio can open the circuit.
     pub fn min_requests(mut self, calls: u32) -> Self {
         self.min_requests = calls;
         self
     }
-    /// Sets how long it stays open the first time.
+    /// Sets how long the circuit stays open the first time.
     pub fn open_for(mut self, time: std::time::Duration) -> Self {
         self.open_for = time.into();
         self

@@ -1,8 +1,9 @@
-//! Stops asking what has been failing, for a while: a circuit breaker.
+//! A circuit breaker: stops calls to a failing service for a while.
 //!
-//! Closed, it counts the calls of the last `window`. When enough of them failed, or were slow, it opens: calls fail
-//! at once with [`ErrorKind::CircuitOpen`](crate::ErrorKind::CircuitOpen) (503). After `open_for` it lets
-//! `half_open_requests` probes through. All succeed: it closes; one fails: it opens for twice as long.
+//! While the circuit is closed, the breaker counts the calls of the last `window`. If too many of them failed or were
+//! slow, the circuit opens, and calls fail at once with [`ErrorKind::CircuitOpen`](crate::ErrorKind::CircuitOpen)
+//! (503). After `open_for`, it lets `half_open_requests` probes through. If all of them succeed, the circuit closes. If
+//! one fails, it opens for twice as long.
 
 mod config;
 mod state;
@@ -22,8 +23,8 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Builds [`CircuitBreaker`]. One layer has one state, shared by all its clones. `scope` and `fallback` are for
-/// services of a gateway: in a stack, an error handler outside answers.
+/// Builds [`CircuitBreaker`]. A layer has one state, which all its clones share. The settings `scope` and `fallback`
+/// apply only to services of a gateway; in your own stack, use an error handler further out.
 ///
 /// ```
 /// use dgate_core::{Body, Error, ErrorKind, Pipeline, layer::{BreakerConfig, CircuitBreakerLayer}};
@@ -46,12 +47,12 @@ use tower_service::Service;
 pub struct CircuitBreakerLayer(Arc<Breaker>);
 
 impl CircuitBreakerLayer {
-    /// A layer with a closed breaker of its own.
+    /// Creates the layer with a new, closed breaker.
     pub fn new(config: BreakerConfig) -> Self {
         Self::shared(Arc::new(Breaker::new(config)))
     }
 
-    /// A layer over a breaker that others use too.
+    /// Creates the layer with a shared breaker.
     pub fn shared(breaker: Arc<Breaker>) -> Self {
         Self(breaker)
     }

@@ -1,7 +1,7 @@
-//! Closed, open, half-open: the state of one breaker.
+//! The state of a circuit breaker: closed, open or half-open.
 //!
-//! Closed costs a call one load before it and two additions after it. The lock is taken when the state changes and
-//! while it is half-open, when only a few calls pass.
+//! While the circuit is closed, a call costs one atomic load before it and two additions after it. The lock is taken
+//! only for state changes and in the half-open state, when few calls pass.
 
 use super::config::BreakerConfig;
 use super::window::Window;
@@ -14,20 +14,20 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCs
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a breaker does with calls.
+/// The states of a circuit breaker.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakerState {
-    /// Lets all through and counts them.
+    /// All calls pass and are counted.
     Closed,
-    /// Lets a few through, to see whether it can close.
+    /// A few calls pass as probes, which decide whether the circuit closes.
     HalfOpen,
-    /// Lets none through.
+    /// No calls pass.
     Open,
 }
 
 impl BreakerState {
-    /// The lowercase word of stats and logs.
+    /// The lower-case word for stats and logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Closed => "closed",
@@ -37,22 +37,22 @@ impl BreakerState {
     }
 }
 
-/// The state of one circuit breaker, shared by all that call the same thing.
+/// The state of one circuit breaker, shared by all callers.
 #[derive(Debug)]
 pub struct Breaker {
     config: BreakerConfig,
     names: Option<Names>,
     begun: Instant,
     window: Window,
-    /// Failures since the last success.
+    /// Number of failures since the last success.
     row: AtomicU32,
     phase: AtomicU64,
-    /// Milliseconds since `begun`.
+    /// In milliseconds since `begun`.
     open_until: AtomicU64,
     turn: Mutex<Turn>,
 }
 
-/// A state and the number of changes before it: calls of an earlier one say nothing about a later one.
+/// A state and the number of changes before it. Calls that began in an earlier phase are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Phase(u64);
 
@@ -69,22 +69,22 @@ impl Phase {
     }
 }
 
-/// In milliseconds: beyond the time that a request commonly has.
+/// In milliseconds. Longer than a request usually takes.
 const PATIENCE: u64 = 60_000;
 
 #[derive(Debug, Default)]
 struct Turn {
-    /// How often it opened since it was closed.
+    /// How often the circuit has opened since it was last closed.
     opened: u32,
-    /// Probes let through that have not been given up.
+    /// Number of probes in this turn, without those that were dropped.
     probes: u32,
     succeeded: u32,
-    /// Since when these probes are on their way.
+    /// When these probes started.
     since: u64,
 }
 
 impl Breaker {
-    /// A closed one.
+    /// A closed breaker.
     pub fn new(config: BreakerConfig) -> Self {
         Self {
             window: Window::new(config.window.get()),
@@ -98,7 +98,7 @@ impl Breaker {
         }
     }
 
-    /// A closed one that logs and counts its changes under these names: namespace, service, endpoint.
+    /// A closed breaker that uses these names in logs and metrics: namespace, service, endpoint.
     pub fn named(config: BreakerConfig, names: Names) -> Self {
         Self {
             names: Some(names),
@@ -106,17 +106,17 @@ impl Breaker {
         }
     }
 
-    /// What it was told.
+    /// The configuration.
     pub fn config(&self) -> &BreakerConfig {
         &self.config
     }
 
-    /// Its state. Open stays open until a call comes after its time.
+    /// The state. An open circuit stays open until the first call after its time is over.
     pub fn state(&self) -> BreakerState {
         self.phase().state()
     }
 
-    /// Whether a call would be let through now; without the clock while it is closed.
+    /// Whether a call would pass now. Does not read the clock while the circuit is closed.
     pub fn admits(&self) -> bool {
         match self.state() {
             BreakerState::Closed => true,
@@ -125,10 +125,10 @@ impl Breaker {
         }
     }
 
-    /// Lets a call through, or says in how long it may come again.
+    /// Lets a call through, or returns the time until the next call may pass.
     ///
     /// # Errors
-    /// The circuit is open, or all probes are on their way.
+    /// The circuit is open, or all probes are in flight.
     pub fn enter(self: &Arc<Self>) -> Result<Permit, Duration> {
         let mut phase = self.phase();
         if phase.state() != BreakerState::Closed {
@@ -141,13 +141,14 @@ impl Breaker {
         })
     }
 
-    /// In how long it lets a call through again; at least a moment.
+    /// The time until calls may pass again. Never zero.
     pub fn retry_in(&self) -> Duration {
         let left = self.open_until.load(Relaxed).saturating_sub(self.now());
         Duration::from_millis(left.max(1))
     }
 
-    /// What a result says: failed or not, or nothing, as when the client broke off.
+    /// Whether a result counts as a failure. `None` if it says nothing about the service, for example if the client
+    /// disconnected.
     pub fn judge(&self, result: Result<StatusCode, &Error>) -> Option<bool> {
         match result {
             Ok(status) => {
@@ -185,7 +186,8 @@ impl Breaker {
         Ok(self.phase())
     }
 
-    /// Whether another probe may go. Those that do not end, such as an endless upload, keep others out for so long.
+    /// Whether another probe may start. Probes that do not end, such as an endless upload, block others only for this
+    /// time.
     fn has_room(&self, turn: &Turn) -> bool {
         turn.probes < self.config.half_open_requests || self.now() - turn.since >= PATIENCE
     }
@@ -253,7 +255,7 @@ impl Breaker {
         self.change(of, BreakerState::Open);
     }
 
-    /// With the lock held.
+    /// Must be called with the lock held.
     fn change(&self, of: Phase, to: BreakerState) {
         self.phase.store(of.next(to).0, SeqCst);
         let Some([namespace, service, endpoint]) = &self.names else {
@@ -292,8 +294,8 @@ impl Breaker {
     }
 }
 
-/// The right to one call. Dropped without [`Permit::end`], the call counts as never made: a probe's place is free
-/// again.
+/// The permission for one call. If it is dropped without [`Permit::end`], the call does not count, and the place of a
+/// probe is free again.
 #[derive(Debug)]
 #[must_use = "a permit that is dropped counts for nothing"]
 pub struct Permit {
@@ -303,17 +305,17 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Whether the circuit was half open, so that this call decides whether it closes.
+    /// Whether the circuit was half-open, so that this call decides whether it closes.
     pub fn is_probe(&self) -> bool {
         self.phase.state() == BreakerState::HalfOpen
     }
 
-    /// The call begins only now: what it waited for before is not its doing.
+    /// Restarts the call's time, so that earlier waiting does not count.
     pub fn begin(&mut self) {
         self.begun = Instant::now();
     }
 
-    /// Notes how the call ended; `None` when it says nothing about what was called.
+    /// Records the result of the call. `None` if it says nothing about the service.
     pub fn end(mut self, failed: Option<bool>) {
         if let (Some(failed), Some(breaker)) = (failed, self.breaker.as_deref()) {
             breaker.ended(self.phase, failed, self.begun.elapsed());
@@ -321,7 +323,7 @@ impl Permit {
         }
     }
 
-    /// Notes the call's result, as [`Breaker::judge`] sees it.
+    /// Records the result of the call as [`Breaker::judge`] classifies it.
     pub fn end_with(self, result: Result<StatusCode, &Error>) {
         let failed = self.breaker.as_deref().and_then(|b| b.judge(result));
         self.end(failed);
@@ -336,7 +338,7 @@ impl Drop for Permit {
     }
 }
 
-/// The error of a circuit that is open, with `Retry-After` in whole seconds.
+/// The error for an open circuit, with `Retry-After` in whole seconds.
 pub(crate) fn circuit_open(retry_in: Duration) -> Error {
     let seconds = retry_in.as_millis().div_ceil(1000).max(1);
     Error::new(ErrorKind::CircuitOpen)

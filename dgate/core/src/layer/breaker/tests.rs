@@ -1,4 +1,4 @@
-//! The breaker's states, with paused time.
+//! Tests of the breaker's states, with paused time.
 
 use super::*;
 use std::time::Duration;
@@ -13,7 +13,7 @@ fn breaker(change: serde_json::Value) -> Arc<Breaker> {
     ))
 }
 
-/// Whether each call was let through.
+/// Returns for each call whether it passed.
 fn calls(breaker: &Arc<Breaker>, failed: &[bool]) -> Vec<bool> {
     let call = |failed: &bool| match breaker.enter() {
         Ok(permit) => {
@@ -76,7 +76,7 @@ async fn lets_a_few_probes_through_and_closes_when_all_succeed() {
     assert!(!of.admits() && of.enter().is_err());
     first.end(Some(false));
     assert!(of.enter().is_err(), "the probes of one turn are counted");
-    // The client broke off: the place is free again.
+    // The client disconnected, so the place is free again.
     drop(second);
     let third = of.enter().expect("a probe in its place");
     assert_eq!(of.state(), BreakerState::HalfOpen);
@@ -85,7 +85,7 @@ async fn lets_a_few_probes_through_and_closes_when_all_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_that_do_not_end_make_room_after_a_minute() {
+async fn replaces_hanging_probes_after_a_minute() {
     let of = breaker(serde_json::json!({"open_for": "1s"}));
     calls(&of, &[true; 4]);
     advance(Duration::from_secs(1)).await;
@@ -102,7 +102,7 @@ async fn probes_that_do_not_end_make_room_after_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn opens_for_twice_as_long_after_each_bad_probe_and_starts_over_once_closed() {
+async fn doubles_the_open_time_after_each_failed_probe() {
     let of = breaker(
         serde_json::json!({"open_for": "1s", "max_open_for": "3s", "half_open_requests": 1}),
     );
@@ -119,7 +119,7 @@ async fn opens_for_twice_as_long_after_each_bad_probe_and_starts_over_once_close
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_of_an_earlier_state_say_nothing_about_a_later_one() {
+async fn ignores_calls_of_an_earlier_state() {
     let of = breaker(serde_json::json!({"open_for": "1s", "half_open_requests": 1}));
     let (late, later) = (of.enter().expect("closed"), of.enter().expect("closed"));
     calls(&of, &[true; 4]);
@@ -134,7 +134,7 @@ async fn calls_of_an_earlier_state_say_nothing_about_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn no_more_than_the_permitted_probes_pass_from_many_threads() {
+async fn limits_probes_across_threads() {
     let of = breaker(
         serde_json::json!({"open_for": "1ms", "max_open_for": "1ms", "half_open_requests": 3}),
     );

@@ -1,7 +1,7 @@
-//! Counts of the last seconds, without a lock.
+//! Lock-free counts of recent calls.
 //!
-//! The window is ten slots long. A slot is one word: which turn of the ring it belongs to, and three counts; a
-//! count that would not fit halves all three, which keeps their ratios.
+//! The window has ten slots. A slot is one word with the turn of the ring that it belongs to and three counts. If a
+//! count would overflow, all three are halved, which keeps their ratios.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -13,11 +13,11 @@ const MASK: u64 = (1 << BITS) - 1;
 #[derive(Debug)]
 pub(super) struct Window {
     slots: [AtomicU64; SLOTS as usize],
-    /// Milliseconds.
+    /// Length of a slot in milliseconds.
     slot: u64,
 }
 
-/// What was counted.
+/// The counts of a window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) calls: u32,
@@ -55,7 +55,7 @@ impl Window {
         }
     }
 
-    /// Counts one call that ended at `now`, in milliseconds.
+    /// Counts a call that ended at `now`, in milliseconds.
     pub(super) fn add(&self, now: u64, failed: bool, slow: bool) {
         let tick = now / self.slot;
         let turn = turn(tick);
@@ -78,7 +78,7 @@ impl Window {
         });
     }
 
-    /// What was counted in the window that ends at `now`.
+    /// The counts of the window that ends at `now`.
     pub(super) fn sum(&self, now: u64) -> Sum {
         let tick = now / self.slot;
         let mut sum = Sum::default();
@@ -101,7 +101,7 @@ impl Window {
     }
 }
 
-/// Never 0, which is that of a slot nobody has used.
+/// Never 0, which marks an unused slot.
 fn turn(tick: u64) -> u64 {
     (tick / SLOTS) % MASK + 1
 }
@@ -112,7 +112,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_is_older_than_the_window_no_longer_counts() {
+    fn drops_counts_older_than_the_window() {
         let window = Window::new(Duration::from_secs(10));
         for second in 0..10 {
             window.add(second * 1000, second % 2 == 0, false);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_slot_holds_keeps_the_ratio() {
+    fn keeps_the_ratio_when_a_slot_overflows() {
         let window = Window::new(Duration::from_secs(10));
         for n in 0..200_000 {
             window.add(5, n % 4 == 0, false);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_add_up() {
+    fn counts_calls_of_several_threads() {
         let window = Window::new(Duration::from_secs(10));
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -1,7 +1,7 @@
-//! A body that comes back when nobody has read from it.
+//! A body that can be used again if no attempt has read from it.
 //!
-//! For a request that must not be sent twice: it is tried again only when no connection could be made for it, and
-//! then its body is untouched. Its frames pass without the lock and the buffer of a [`Replay`](super::replay).
+//! For requests that must not be sent twice. They are retried only if no connection was possible, and then the body is
+//! untouched. Frames pass without the lock and the buffer of a [`Replay`](super::replay).
 
 use crate::body::Body;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// The body while no attempt has it.
+/// Holds the body while no attempt uses it.
 pub(crate) struct Lender(Arc<Mutex<Option<Body>>>);
 
 impl Lender {
@@ -19,7 +19,7 @@ impl Lender {
         Self(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// The body for one attempt; one that did not come back fails.
+    /// Lends the body to one attempt. If an earlier attempt did not return it, the body fails.
     pub(crate) fn lend(&self) -> Body {
         Body::new(Lent {
             body: self.0.lock().take(),
@@ -28,7 +28,7 @@ impl Lender {
         })
     }
 
-    /// Whether the next attempt can have it.
+    /// Whether the next attempt can have the body.
     pub(crate) fn whole(&self) -> bool {
         self.0.lock().is_some()
     }
@@ -51,7 +51,7 @@ impl http_body::Body for Lent {
         self.touched = true;
         match &mut self.body {
             Some(body) => Pin::new(body).poll_frame(cx),
-            // Not `None`, which would be a body that is whole.
+            // Not `None`, because the body would then seem complete.
             None => Poll::Ready(Some(Err(axum_core::Error::new(
                 "another attempt has taken over the request body",
             )))),
@@ -83,7 +83,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     #[tokio::test]
-    async fn comes_back_while_it_is_untouched() {
+    async fn returns_an_untouched_body() {
         let lender = Lender::new(Body::from("one two"));
         drop(lender.lend());
         assert!(lender.whole());

@@ -1,47 +1,72 @@
-//! When to try again, how long to wait, and how much retrying a service gets in all.
+//! When to retry, how long to wait, and the retry budget of a service.
 
-use crate::body::{Body, Response};
+use crate::body::Response;
 use crate::error::{Error, ErrorKind};
 use crate::units::{Duration, Size};
 use http::{Method, StatusCode, header};
-use http_body::Body as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{self, Instant};
 
-/// Retries of a service. On with these defaults when absent; `attempts: 0` turns it off.
+/// Retries. On by default; `attempts: 0` turns them off.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetryConfig {
-    /// Extra tries after the first, at most 100. Default 2.
+    /// Number of retries after the first attempt, at most 100. A failed connection does not count as long as there is
+    /// an untried endpoint. Default 2.
     #[schemars(range(max = 100))]
     pub attempts: u32,
-    /// What is tried again. Default: connect_failure, reset, timeout, 502, 503, 504.
+    /// Errors and response statuses that are retried. Default: connect_failure, reset, timeout, 502, 503, 504.
     pub on: Vec<Condition>,
-    /// Methods that may be sent twice. A connection that could not be made is retried for every method.
-    /// Default: GET, HEAD, OPTIONS, PUT, DELETE, TRACE (RFC 9110 §9.2.2).
+    /// Methods that can be retried. After a failed connection, any method is retried. Default: GET, HEAD, OPTIONS, PUT,
+    /// DELETE, TRACE (RFC 9110 §9.2.2).
     pub methods: Vec<String>,
-    /// Pauses between tries: a random time up to `base × 2^n`, at most `max` ("full jitter").
+    /// Pause before each retry: a random time up to `base × 2^n`, and at most `max` ("full jitter").
     pub backoff: Backoff,
-    /// Limit for one try, up to the response head. Default: none but `timeouts.request`.
+    /// Timeout for one attempt, until the response head. By default, only `timeouts.request` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_try_timeout: Option<Duration>,
-    /// How many retries a service gets in all, so that a failing one is not buried under them.
+    /// Limit on all retries of a service, so that they do not overload it.
     pub budget: BudgetConfig,
-    /// Largest request body that is kept for another try. Default 64KiB.
+    /// Maximum size of a request body that is buffered for a retry. Default 64KiB.
     pub max_body: Size,
+    #[serde(skip)]
+    retry_if: Option<RetryIf>,
 }
 
-/// Pauses between tries.
+type Decide = dyn Fn(&(dyn std::error::Error + 'static)) -> bool + Send + Sync;
+
+/// The function of [`RetryConfig::retry_if`].
+#[derive(Clone)]
+struct RetryIf(Arc<Decide>);
+
+// Programs may rely on these traits, which a boxed function would remove.
+impl std::panic::UnwindSafe for RetryIf {}
+impl std::panic::RefUnwindSafe for RetryIf {}
+
+impl PartialEq for RetryIf {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl std::fmt::Debug for RetryIf {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RetryIf")
+    }
+}
+
+/// Pauses between attempts.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Backoff {
-    /// Upper end of the first pause. Default 25ms.
+    /// Maximum length of the first pause. Default 25ms.
     pub base: Duration,
-    /// Upper end of every pause, and the longest `Retry-After` that is obeyed. Default 1s.
+    /// Maximum length of a pause. Also the longest `Retry-After` that the gateway waits for. Default 1s.
     pub max: Duration,
 }
 
@@ -50,25 +75,25 @@ pub struct Backoff {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BudgetConfig {
-    /// Retries per request, on average. Default 0.2.
+    /// Retries per request, on average. Failed connections do not count. Default 0.2.
     #[schemars(range(min = 0.0, max = 10.0))]
     pub ratio: f64,
     /// Retries per second that are always allowed. Default 10.
     pub min_per_sec: u32,
 }
 
-/// Something that is worth another try.
+/// A reason for a retry.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "ConditionSchema")]
 pub enum Condition {
     /// `connect_failure`: no connection could be made, or not in time.
     ConnectFailure,
-    /// `reset`: the connection ended before an answer.
+    /// `reset`: the connection ended before the response.
     Reset,
-    /// `timeout`: no answer in time.
+    /// `timeout`: no response in time.
     Timeout,
-    /// A status of 500 to 599.
+    /// A status of 400 to 599, such as 429 or 503.
     Status(u16),
 }
 
@@ -91,7 +116,7 @@ impl Serialize for Condition {
 )]
 enum ConditionSchema {
     Word(ConditionWord),
-    Status(#[schemars(range(min = 500, max = 599))] u16),
+    Status(#[schemars(range(min = 400, max = 599))] u16),
 }
 
 #[derive(JsonSchema)]
@@ -117,11 +142,11 @@ impl<'de> Deserialize<'de> for Condition {
                     "unknown retry condition `{other}`"
                 ))),
             },
-            serde_json::Value::Number(n) if n.as_u64().is_some_and(|n| (500..600).contains(&n)) => {
+            serde_json::Value::Number(n) if n.as_u64().is_some_and(|n| (400..600).contains(&n)) => {
                 Ok(Self::Status(n.as_u64().unwrap_or(500) as u16))
             }
             other => Err(serde::de::Error::custom(format!(
-                "{other} is no retry condition"
+                "invalid retry condition {other}"
             ))),
         }
     }
@@ -146,6 +171,7 @@ impl Default for RetryConfig {
             per_try_timeout: None,
             budget: BudgetConfig::default(),
             max_body: Size::kib(64),
+            retry_if: None,
         }
     }
 }
@@ -169,19 +195,27 @@ impl Default for BudgetConfig {
 }
 
 impl RetryConfig {
-    /// Sets the number of extra tries.
+    /// Sets the number of retries.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = attempts;
         self
     }
-    /// Sets the limit for one try.
+    /// Decides whether to retry errors that DGate does not know. `methods`, `attempts` and the budget still apply.
+    pub fn retry_if(
+        mut self,
+        decide: impl Fn(&(dyn std::error::Error + 'static)) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.retry_if = Some(RetryIf(Arc::new(decide)));
+        self
+    }
+    /// Sets the time limit of each attempt.
     pub fn per_try_timeout(mut self, limit: time::Duration) -> Self {
         self.per_try_timeout = Some(limit.into());
         self
     }
 }
 
-/// A [`RetryConfig`] made ready, with its budget.
+/// A [`RetryConfig`] with its budget.
 #[derive(Debug)]
 pub struct RetryPolicy {
     config: RetryConfig,
@@ -190,7 +224,8 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// A policy with a full budget. Names that are no HTTP method are left out; configurations are checked before.
+    /// Creates a policy with a full budget. Invalid method names are ignored, because configurations are validated
+    /// earlier.
     pub fn new(config: RetryConfig) -> Self {
         let methods = config
             .methods
@@ -203,15 +238,15 @@ impl RetryPolicy {
             config,
         }
     }
-    /// What it was told.
+    /// The configuration.
     pub fn config(&self) -> &RetryConfig {
         &self.config
     }
-    /// Extra tries after the first.
+    /// Maximum number of retries.
     pub fn attempts(&self) -> u32 {
         self.config.attempts
     }
-    /// Limit for one try.
+    /// Time limit of each attempt.
     pub fn per_try_timeout(&self) -> Option<time::Duration> {
         self.config.per_try_timeout.map(Into::into)
     }
@@ -225,29 +260,27 @@ impl RetryPolicy {
     pub(crate) fn repeats(&self, method: &Method) -> bool {
         self.methods.contains(method)
     }
-    /// Whether a request would be sent again when its connection turns out to be closed.
-    pub(crate) fn repeats_after_reset(&self, method: &Method, body: &Body) -> bool {
-        let kept = body.is_end_stream()
-            || body
-                .size_hint()
-                .upper()
-                .is_some_and(|size| size <= self.max_body());
-        kept && self.repeats(method) && self.config.on.contains(&Condition::Reset)
-    }
     pub(super) fn retries_connect(&self) -> bool {
         self.config.on.contains(&Condition::ConnectFailure)
     }
-    pub(super) fn retries_status(&self, status: StatusCode) -> bool {
-        status.is_server_error() && self.config.on.contains(&Condition::Status(status.as_u16()))
+    pub(crate) fn retries_status(&self, status: StatusCode) -> bool {
+        let failed = status.is_client_error() || status.is_server_error();
+        failed && self.config.on.contains(&Condition::Status(status.as_u16()))
     }
     pub(super) fn retries_error(&self, error: &Error) -> bool {
         match error.kind() {
             ErrorKind::UpstreamReset => self.config.on.contains(&Condition::Reset),
             ErrorKind::UpstreamTimeout => self.config.on.contains(&Condition::Timeout),
+            ErrorKind::Internal => {
+                match (&self.config.retry_if, std::error::Error::source(error)) {
+                    (Some(RetryIf(decide)), Some(cause)) => decide(cause),
+                    _ => false,
+                }
+            }
             _ => false,
         }
     }
-    /// How long to wait before try `tries` (from 1); `None` when `Retry-After` asks for more than `backoff.max`.
+    /// The waiting time before attempt `tries` (from 1). `None` if `Retry-After` asks for more than `backoff.max`.
     pub(super) fn pause(
         &self,
         tries: u32,
@@ -263,17 +296,28 @@ impl RetryPolicy {
     }
 }
 
-/// `Retry-After` in seconds; the date form is not obeyed, since an upstream's clock may be off.
-pub(super) fn retry_after(response: &Response) -> Option<time::Duration> {
-    let value = response.headers().get(header::RETRY_AFTER)?.to_str().ok()?;
-    Some(time::Duration::from_secs(value.trim().parse().ok()?))
+/// The value of `Retry-After`: seconds or a date (RFC 9110 §10.2.3). A date is compared with the response's own `Date`,
+/// if it has one, because clocks differ.
+pub(crate) fn retry_after(response: &Response) -> Option<time::Duration> {
+    let headers = response.headers();
+    let value = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = value.parse() {
+        return Some(time::Duration::from_secs(seconds));
+    }
+    let until = httpdate::parse_http_date(value).ok()?;
+    let sent = headers
+        .get(header::DATE)
+        .and_then(|date| date.to_str().ok());
+    let sent = sent.and_then(|date| httpdate::parse_http_date(date).ok());
+    let now = sent.unwrap_or_else(time::SystemTime::now);
+    Some(until.duration_since(now).unwrap_or_default())
 }
 
-/// A token bucket: each request puts `ratio` tokens in, time puts `min_per_sec` in, each retry takes one out.
-/// It holds at most ten seconds' worth of the minimum, and starts with one second's.
+/// A token bucket. Each request adds `ratio` tokens, each second adds `min_per_sec`, and each retry takes one. It holds
+/// at most the minimum of ten seconds, and starts with that of one second.
 #[derive(Debug)]
 pub struct Budget {
-    /// Thousandths of a token.
+    /// In thousandths of a token.
     tokens: AtomicI64,
     deposit: i64,
     per_ms: i64,
@@ -295,14 +339,14 @@ impl Budget {
         }
     }
 
-    /// One request came.
+    /// Adds the share of one request.
     pub fn deposit(&self) {
         if self.tokens.load(Relaxed) < self.cap {
             self.tokens.fetch_add(self.deposit, Relaxed);
         }
     }
 
-    /// One retry wants to go; false when the budget is used up.
+    /// Takes the token for one retry. False if the budget is used up.
     pub fn withdraw(&self) -> bool {
         let now = self.begun.elapsed().as_millis() as u64;
         let last = self.refilled_ms.swap(now, Relaxed);
@@ -321,9 +365,10 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::body::Body;
 
     #[test]
-    fn a_budget_lets_the_minimum_and_then_the_ratio_through() {
+    fn budget_allows_the_minimum_and_then_the_ratio() {
         let budget = Budget::new(&BudgetConfig {
             ratio: 0.5,
             min_per_sec: 0,
@@ -336,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_stay_below_their_ceiling_and_obey_a_short_retry_after() {
+    fn pauses_are_limited_and_follow_a_short_retry_after() {
         let policy = RetryPolicy::new(RetryConfig::default());
         for tries in 1..20 {
             assert!(
@@ -353,8 +398,30 @@ mod tests {
     }
 
     #[test]
-    fn conditions_read_and_print_as_the_contract_has_them() {
-        let text = r#"["connect_failure","reset","timeout",502]"#;
+    fn reads_retry_after_as_seconds_and_as_a_date() {
+        let wait = |value: &str, date: Option<&str>| {
+            let mut response = Response::new(Body::empty());
+            let headers = response.headers_mut();
+            headers.insert(header::RETRY_AFTER, value.parse().expect("a value"));
+            if let Some(date) = date {
+                headers.insert(header::DATE, date.parse().expect("a value"));
+            }
+            retry_after(&response).map(|wait| wait.as_secs())
+        };
+        let (noon, later) = (
+            "Sun, 06 Nov 1994 12:00:00 GMT",
+            "Sun, 06 Nov 1994 12:00:07 GMT",
+        );
+        assert_eq!(wait("120", None), Some(120));
+        assert_eq!(wait(later, Some(noon)), Some(7));
+        assert_eq!(wait(noon, Some(later)), Some(0));
+        assert_eq!(wait(later, None), Some(0));
+        assert_eq!(wait("soon", None), None);
+    }
+
+    #[test]
+    fn parses_and_prints_retry_conditions() {
+        let text = r#"["connect_failure","reset","timeout",429,502]"#;
         let on: Vec<Condition> = serde_json::from_str(text).expect("valid conditions");
         assert_eq!(serde_json::to_string(&on).expect("conditions print"), text);
         assert!(serde_json::from_str::<Condition>("200").is_err());

@@ -1,4 +1,4 @@
-//! A body that can be read again from its start, as long as what was read of it fits a buffer.
+//! A body that can be read again from the start, as long as the data read so far fits into a buffer.
 
 use crate::body::Body;
 use bytes::Bytes;
@@ -8,8 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// The body and what has been read of it.
-pub(super) struct Replay(Arc<Mutex<State>>);
+/// The body and the data read from it so far.
+pub(crate) struct Replay(Arc<Mutex<State>>);
 
 struct State {
     body: Body,
@@ -17,10 +17,10 @@ struct State {
     held: u64,
     limit: u64,
     touched: bool,
-    /// More was read than fits: the start is gone.
+    /// The buffer was too small, so the start of the body is gone.
     lost: bool,
     ended: bool,
-    /// The attempt that may read; an older one that is still being dropped reads nothing.
+    /// The current attempt. Earlier attempts that are still being dropped must not read.
     turn: u64,
 }
 
@@ -32,7 +32,7 @@ impl State {
 
 impl Replay {
     pub(super) fn new(body: Body, limit: u64) -> Self {
-        // Decided here, before the body is touched: what is declared larger is not kept at all.
+        // Checked before the body is touched: if the declared length exceeds the limit, nothing is buffered.
         let limit = if body.size_hint().lower() > limit {
             0
         } else {
@@ -50,7 +50,7 @@ impl Replay {
         })))
     }
 
-    pub(super) fn attempt(&mut self) -> Attempt {
+    pub(super) fn attempt(&self) -> Attempt {
         let turn = self.0.lock().turn;
         Attempt {
             state: self.0.clone(),
@@ -59,13 +59,19 @@ impl Replay {
         }
     }
 
-    /// Whether it can be read from its start. While an attempt reads on, only for the moment.
+    /// Whether the whole body will fit, according to its declared length.
+    pub(super) fn fits(&self) -> bool {
+        let state = self.0.lock();
+        (state.body.size_hint().upper()).is_some_and(|size| size <= state.limit)
+    }
+
+    /// Whether the body can be read from the start. This may change while an attempt reads.
     pub(super) fn whole(&self) -> bool {
         self.0.lock().whole()
     }
 
-    /// Takes it from the last attempt for the next, if that can read it from its start.
-    pub(super) fn rewind(&mut self) -> bool {
+    /// Moves the body from the last attempt to the next one, if it can be read from the start.
+    pub(super) fn rewind(&self) -> bool {
         let mut state = self.0.lock();
         let whole = state.whole();
         state.turn += u64::from(whole);
@@ -92,7 +98,7 @@ impl http_body::Body for Attempt {
         let mut guard = this.state.lock();
         let state = &mut *guard;
         if state.turn != this.turn {
-            // Not `None`: an HTTP/2 stream that is about to be reset would end as if it were whole.
+            // Not `None`: an HTTP/2 stream that is about to be reset would end as if the body were complete.
             return Poll::Ready(Some(Err(axum_core::Error::new(
                 "another attempt has taken over the request body",
             ))));
@@ -113,7 +119,7 @@ impl http_body::Body for Attempt {
                     state.seen.push(data.clone());
                     this.at += 1;
                 }
-                // Trailers are rare enough on requests not to be kept: such a request is not sent again.
+                // Trailers on requests are too rare to be buffered. Such requests are not retried.
                 _ => {
                     state.lost = true;
                     state.seen = Vec::new();
@@ -143,7 +149,7 @@ impl http_body::Body for Attempt {
         match hint.exact() {
             Some(exact) => hint.set_exact(exact + rest),
             None => {
-                // The upper bound first: the lower one must never be above it.
+                // The upper bound first, because the lower one must never exceed it.
                 if let Some(upper) = hint.upper() {
                     hint.set_upper(upper.saturating_add(rest));
                 }
@@ -167,9 +173,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bound_that_is_not_exact_grows_with_what_is_sent_again() {
+    async fn size_hint_includes_the_replayed_bytes() {
         let limited = http_body_util::Limited::new(chunks(&["01234567", "89"]), 12);
-        let mut replay = Replay::new(Body::new(limited), 1024);
+        let replay = Replay::new(Body::new(limited), 1024);
         let mut first = replay.attempt();
         assert!(first.frame().await.is_some());
         drop(first);
@@ -190,8 +196,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reads_the_same_again_within_the_limit() {
-        let mut replay = Replay::new(chunks(&["one ", "two"]), 16);
+    async fn replays_bodies_within_the_limit() {
+        let replay = Replay::new(chunks(&["one ", "two"]), 16);
         assert_eq!(read(replay.attempt()).await, "one two");
         assert!(replay.whole());
         assert!(replay.rewind());
@@ -199,15 +205,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_above_the_limit_streams_once() {
-        let mut replay = Replay::new(chunks(&["one ", "two"]), 5);
+    async fn streams_bodies_above_the_limit_only_once() {
+        let replay = Replay::new(chunks(&["one ", "two"]), 5);
         assert_eq!(read(replay.attempt()).await, "one two");
         assert!(!replay.whole() && !replay.rewind());
     }
 
     #[tokio::test]
-    async fn an_untouched_body_can_go_to_the_next_attempt_whatever_its_size() {
-        let mut replay = Replay::new(chunks(&["one ", "two"]), 0);
+    async fn reuses_untouched_bodies_of_any_size() {
+        let replay = Replay::new(chunks(&["one ", "two"]), 0);
         drop(replay.attempt());
         assert!(replay.whole());
         assert!(replay.rewind());

@@ -1,8 +1,8 @@
-//! Consistent hashing: a key stays with its endpoint, whatever happens to the others.
+//! Consistent hashing: a key keeps its endpoint when others are added or removed.
 //!
-//! By rendezvous with weights (C. Schindelhauer, G. Schomaker, "Weighted distributed hash tables", 2005): each
-//! endpoint gets a score from the key and its URL, the highest wins. There is no ring to keep, the second best is the
-//! same for all who need one, and several gateways agree.
+//! This is weighted rendezvous hashing (C. Schindelhauer, G. Schomaker, "Weighted distributed hash tables", 2005). Each
+//! endpoint gets a score from the key and its URL, and the highest one wins. It needs no ring, the second choice is the
+//! same for all requests with the key, and several gateways choose alike.
 
 use crate::exchange::Exchange;
 use http::request::Parts;
@@ -14,29 +14,29 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// What of a request a hash goes by.
+/// The part of a request that is hashed.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HashKey {
-    /// The one client address.
+    /// The client address.
     #[default]
     ClientIp,
     /// `header:NAME`: the value of a header.
     Header(HeaderName),
     /// `cookie:NAME`: the value of a cookie.
     Cookie(String),
-    /// The path as it came.
+    /// The raw path.
     Path,
-    /// `query:NAME`: the first value of a query parameter, as it came.
+    /// `query:NAME`: the first raw value of a query parameter.
     Query(String),
     /// The name of the consumer that an authentication plugin recognised.
     Consumer,
 }
 
-/// A text that is no [`HashKey`].
+/// An invalid [`HashKey`].
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`{0}` is nothing to hash by: write client_ip, path, consumer, header:NAME, cookie:NAME or query:NAME"
+    "invalid hash key `{0}`: expected client_ip, path, consumer, header:NAME, cookie:NAME or query:NAME"
 )]
 pub struct HashKeyError(String);
 
@@ -101,7 +101,7 @@ impl JsonSchema for HashKey {
     }
 }
 
-/// The key, and the endpoints by their URLs.
+/// The hash key and the seeds of the endpoints.
 #[derive(Debug)]
 pub(super) struct Ring {
     on: HashKey,
@@ -120,32 +120,15 @@ impl Ring {
         matches!(self.on, HashKey::Header(_) | HashKey::Cookie(_))
     }
 
-    /// The hash of what the request has under the key.
+    /// The hash of the request's value for the key, if it has one.
     pub(super) fn key(&self, ctx: &Exchange, parts: &Parts) -> Option<u64> {
-        match &self.on {
-            HashKey::ClientIp => ctx.client_ip().map(|ip| match ip {
-                IpAddr::V4(ip) => hash(&ip.octets()),
-                IpAddr::V6(ip) => hash(&ip.octets()),
-            }),
-            HashKey::Header(name) => parts.headers.get(name).map(|v| hash(v.as_bytes())),
-            HashKey::Cookie(name) => cookie(parts, name.as_bytes()).map(hash),
-            HashKey::Path => Some(hash(parts.uri.path().as_bytes())),
-            HashKey::Query(name) => {
-                let mut pairs = parts.uri.query()?.split('&');
-                let value = pairs.find_map(|pair| match pair.split_once('=') {
-                    Some((key, value)) => (key == name).then_some(value),
-                    None => (pair == name).then_some(""),
-                });
-                value.map(|v| hash(v.as_bytes()))
-            }
-            HashKey::Consumer => ctx.identity().map(|who| hash(who.name.as_bytes())),
-        }
+        self.on.hash_of(ctx, &parts.headers, &parts.uri)
     }
 
     /// The endpoint of `among` with the highest score.
     pub(super) fn pick(&self, key: u64, among: &[usize], weights: &[u32]) -> usize {
         let score = |at: usize| {
-            // Between 0 and 1, neither of them.
+            // Between 0 and 1, both excluded.
             let draw = ((mix(key ^ self.seeds[at]) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
             -f64::from(weights[at]) / draw.ln()
         };
@@ -160,8 +143,37 @@ impl Ring {
     }
 }
 
-fn cookie<'a>(parts: &'a Parts, name: &[u8]) -> Option<&'a [u8]> {
-    let all = parts.headers.get_all(header::COOKIE).iter();
+impl HashKey {
+    /// The hash of a request's value for this key, if it has one. It is the same in all processes and releases.
+    pub fn hash_of(
+        &self,
+        ctx: &Exchange,
+        headers: &http::HeaderMap,
+        uri: &http::Uri,
+    ) -> Option<u64> {
+        match self {
+            HashKey::ClientIp => ctx.client_ip().map(|ip| match ip {
+                IpAddr::V4(ip) => hash(&ip.octets()),
+                IpAddr::V6(ip) => hash(&ip.octets()),
+            }),
+            HashKey::Header(name) => headers.get(name).map(|v| hash(v.as_bytes())),
+            HashKey::Cookie(name) => cookie(headers, name.as_bytes()).map(hash),
+            HashKey::Path => Some(hash(uri.path().as_bytes())),
+            HashKey::Query(name) => {
+                let mut pairs = uri.query()?.split('&');
+                let value = pairs.find_map(|pair| match pair.split_once('=') {
+                    Some((key, value)) => (key == name).then_some(value),
+                    None => (pair == name).then_some(""),
+                });
+                value.map(|v| hash(v.as_bytes()))
+            }
+            HashKey::Consumer => ctx.identity().map(|who| hash(who.name.as_bytes())),
+        }
+    }
+}
+
+fn cookie<'a>(headers: &'a http::HeaderMap, name: &[u8]) -> Option<&'a [u8]> {
+    let all = headers.get_all(header::COOKIE).iter();
     let mut crumbs = all.flat_map(|v| v.as_bytes().split(|b| *b == b';'));
     crumbs.find_map(|crumb| {
         let crumb = crumb.trim_ascii();
@@ -170,8 +182,8 @@ fn cookie<'a>(parts: &'a Parts, name: &[u8]) -> Option<&'a [u8]> {
     })
 }
 
-/// FNV-1a, whose high bits `mix` makes as good as its low ones. The same in every process and version: gateways
-/// side by side must agree.
+/// FNV-1a. `mix` spreads its bits evenly. The result must not depend on the process or version, because several
+/// gateways must agree.
 fn hash(bytes: &[u8]) -> u64 {
     let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, fnv))
@@ -209,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_goes_away_moves_only_its_own_share() {
+    fn removing_an_endpoint_moves_only_its_own_keys() {
         let ring = ring(5);
         for key in keys() {
             let before = ring.pick(key, &[0, 1, 2, 3, 4], &[1; 5]);
@@ -219,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_read_from_where_they_are_said_to_be() {
+    fn reads_keys_from_all_parts_of_a_request() {
         let (parts, ()) = http::Request::builder()
             .uri("/a?user=other&x&user=no")
             .header("x-user", "ann")

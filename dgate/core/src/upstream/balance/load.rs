@@ -1,27 +1,28 @@
-//! The load of endpoints, and the better of two of them.
+//! The load of endpoints, and the choice of the better one of two.
 //!
-//! Two at random and the better one is nearly as good as the best of all, and does not send everybody to the
-//! endpoint that looked best a moment ago (M. Mitzenmacher, "The power of two choices", 2001).
+//! Choosing the better one of two random endpoints is nearly as good as choosing the best of all. It also avoids
+//! sending all requests to the endpoint that looked best a moment ago (M. Mitzenmacher, "The power of two choices",
+//! 2001).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How fast what was measured fades, in seconds.
+/// How fast a measured latency fades, in seconds.
 const FADES_IN: f64 = 10.0;
-/// What an endpoint is taken for that nothing is known of: slow enough not to get everything at once.
+/// The assumed latency of an unmeasured endpoint: high enough that it does not get all requests at once.
 const UNKNOWN: f32 = 0.03;
-/// What a failure counts as: one that comes quickly must not look like a fast endpoint.
+/// The assumed latency of a failure, because a fast failure must not look like a fast endpoint.
 const FAILED: f32 = 1.0;
-/// Microseconds in a unit of the stamp, as a shift: 32 bits of them are 19 hours.
+/// Microseconds per unit of the time stamp, as a shift. 32 bits cover 19 hours.
 const STAMP_SHIFT: u32 = 4;
 
-/// What an endpoint is doing.
+/// The load of an endpoint.
 #[derive(Debug)]
 pub(in crate::upstream) struct Load {
     under_way: AtomicU32,
-    /// Seconds as `f32` in the upper half, the time they were noted at in the lower.
+    /// The latency in seconds as `f32` in the upper half, and the time of its measurement in the lower half.
     latency: AtomicU64,
     begun: Instant,
 }
@@ -41,7 +42,7 @@ impl Load {
         Loaded(self.clone())
     }
 
-    /// Requests under way.
+    /// Number of requests in flight.
     pub(in crate::upstream) fn under_way(&self) -> f64 {
         f64::from(self.under_way.load(Relaxed))
     }
@@ -49,11 +50,11 @@ impl Load {
     /// Expected seconds for one more request.
     pub(super) fn cost(&self) -> f64 {
         let (latency, fresh) = self.faded(self.latency.load(Relaxed), self.stamp());
-        // What nobody has measured lately is forgotten, so that an endpoint that was slow gets another chance.
+        // Old measurements fade, so that an endpoint that was slow gets another chance.
         f64::from(latency) * fresh * (self.under_way() + 1.0)
     }
 
-    /// Notes how long the head of an answer took.
+    /// Records the time until a response head arrived.
     pub(in crate::upstream) fn note(&self, took: Duration, failed: bool) {
         let took = match failed {
             true => took.as_secs_f32().max(FAILED),
@@ -70,10 +71,10 @@ impl Load {
         });
     }
 
-    /// A latency and how much of it still counts.
+    /// A latency, and how much of it still counts.
     fn faded(&self, word: u64, now: u32) -> (f32, f64) {
         let age = now.wrapping_sub(word as u32);
-        // Noted by another thread a moment later than `now`.
+        // Another thread measured it a moment after `now`.
         let age = if age > u32::MAX / 2 { 0 } else { age };
         let seconds = (u64::from(age) << STAMP_SHIFT) as f64 / 1e6;
         let latency = f32::from_bits((word >> 32) as u32);
@@ -85,7 +86,7 @@ impl Load {
     }
 }
 
-/// One request under way.
+/// A request in flight.
 #[derive(Debug)]
 pub(in crate::upstream) struct Loaded(Arc<Load>);
 
@@ -95,7 +96,7 @@ impl Drop for Loaded {
     }
 }
 
-/// One of `among` at random, by weight, and not `but`.
+/// A random endpoint of `among` by weight, other than `but`.
 pub(super) fn weighted(among: &[usize], weights: &[u32], but: Option<usize>) -> usize {
     let left = || among.iter().copied().filter(|at| Some(*at) != but);
     let sum: u64 = left().map(|at| u64::from(weights[at])).sum();
@@ -111,8 +112,8 @@ pub(super) fn weighted(among: &[usize], weights: &[u32], but: Option<usize>) -> 
     last
 }
 
-/// The cheaper of two of `among`, which are two or more; the first drawn when they are the same, so that shares
-/// follow the weights while there is no load.
+/// The less loaded one of two random endpoints of `among`, which has at least two. If both are equal, the first one
+/// wins, so that idle endpoints get their share by weight.
 pub(super) fn better_of_two(
     among: &[usize],
     weights: &[u32],
@@ -132,7 +133,7 @@ mod tests {
     use tokio::time::advance;
 
     #[test]
-    fn draws_follow_the_weights() {
+    fn draws_endpoints_by_weight() {
         let mut drawn = [0; 3];
         for _ in 0..10_000 {
             drawn[weighted(&[0, 1, 2], &[6, 3, 1], None)] += 1;
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_with_fewer_requests_wins_and_weights_decide_a_tie() {
+    fn prefers_fewer_requests_and_breaks_ties_by_weight() {
         let busy = |at: usize| [5.0, 0.0][at];
         assert!((0..100).all(|_| better_of_two(&[0, 1], &[1, 1], busy) == 1));
         let heavy = (0..10_000).filter(|_| better_of_two(&[0, 1], &[3, 1], |_| 0.0) == 0);
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peak_counts_at_once_and_fades() {
+    async fn latency_peaks_count_at_once_and_fade() {
         let load = Load::new();
         load.note(Duration::from_secs(2), false);
         assert!((load.cost() - 2.0).abs() < 0.01);
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_quick_failure_is_no_fast_answer() {
+    async fn fast_failures_count_as_slow() {
         let load = Load::new();
         load.note(Duration::from_micros(100), true);
         assert!(load.cost() > 0.9);

@@ -1,7 +1,7 @@
-//! Which endpoint takes an attempt.
+//! Load balancing: chooses the endpoint of an attempt.
 //!
-//! A policy chooses among the endpoints that fit: not tried yet by this request, healthy, their breaker not open.
-//! It decides with atomics, and no policy but those that look at load costs an endpoint any bookkeeping.
+//! A policy chooses among the endpoints that are healthy, that this request has not tried yet, and whose circuit is not
+//! open. It uses atomics only. Endpoints record their load only for policies that need it.
 
 mod hash;
 mod load;
@@ -21,29 +21,29 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// How requests are spread over the endpoints.
+/// Load balancing over the endpoints.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoadBalancerConfig {
-    /// The policy. Default `round_robin`.
+    /// Load balancing policy. Default `round_robin`.
     pub policy: Balancing,
-    /// What `hash` goes by: `client_ip`, `header:NAME`, `cookie:NAME`, `path`, `query:NAME` or `consumer`; a request
-    /// without it goes anywhere. Default `client_ip`.
+    /// Key for the policy `hash`: `client_ip`, `header:NAME`, `cookie:NAME`, `path`, `query:NAME` or `consumer`.
+    /// Requests without it can go to any endpoint. Default `client_ip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<HashKey>,
 }
 
 impl LoadBalancerConfig {
-    /// A policy with what it needs by default.
+    /// A policy with its default settings.
     pub fn new(policy: Balancing) -> Self {
         Self { policy, on: None }
     }
-    /// Whether endpoints have to keep their load.
+    /// Whether endpoints have to record their load.
     pub(super) fn counts_load(&self) -> bool {
         matches!(self.policy, Balancing::LeastRequest | Balancing::PeakEwma)
     }
-    /// `hash` by this key.
+    /// The policy `hash` with this key.
     pub fn hash(on: HashKey) -> Self {
         Self {
             policy: Balancing::Hash,
@@ -57,21 +57,21 @@ impl LoadBalancerConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Balancing {
-    /// In turns, by weight, smoothly.
+    /// Each endpoint in turn, by weight.
     #[default]
     RoundRobin,
     /// At random, by weight.
     Random,
-    /// The one of two chosen at random with fewer requests under way, for its weight.
+    /// Of two random endpoints, the one with fewer requests in flight for its weight.
     LeastRequest,
-    /// The one of two chosen at random with less latency times requests under way. A peak counts at once and fades
+    /// Of two random endpoints, the one with less latency times requests in flight. A peak counts at once and fades
     /// over ten seconds.
     PeakEwma,
-    /// The same key to the same endpoint: one of n that goes away moves only its own share.
+    /// The same endpoint for the same key. If an endpoint disappears, only its keys move.
     Hash,
 }
 
-/// A policy made ready for some endpoints.
+/// A policy for a list of endpoints.
 #[derive(Debug)]
 pub(super) struct Balancer {
     policy: Policy,
@@ -88,7 +88,8 @@ enum Policy {
 }
 
 impl Balancer {
-    /// `urls` name the endpoints of these weights; a weight of 0 takes no request unless all are 0.
+    /// `urls` identify the endpoints, and `weights` are in the same order. An endpoint with weight 0 gets no requests
+    /// unless all weights are 0.
     pub(super) fn new(config: &LoadBalancerConfig, weights: &[u32], urls: &[String]) -> Self {
         let policy = match config.policy {
             Balancing::RoundRobin => Policy::RoundRobin(RoundRobin::new(weights)),
@@ -107,25 +108,29 @@ impl Balancer {
         }
     }
 
-    /// Whether an endpoint takes requests at all.
+    /// Whether an endpoint gets requests at all.
     pub(super) fn serves(&self, at: usize) -> bool {
         self.weights[at] > 0
     }
 
-    /// Whether it looks at the headers of a request for each attempt.
+    /// Whether the policy reads the request headers for each attempt.
     pub(super) fn reads_headers(&self) -> bool {
         matches!(&self.policy, Policy::Hash(ring) if ring.reads_headers())
     }
 
-    /// The choice among the endpoints for which `fit` holds.
+    /// Chooses among the endpoints for which `fit` returns true. A retry (`again`) does not advance the round robin.
+    /// Otherwise the failing endpoint would be the first choice of the next request too.
     pub(super) fn pick(
         &self,
         ctx: &Exchange,
         parts: &Parts,
         endpoints: &[Arc<Endpoint>],
+        again: bool,
         fit: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        if let Policy::RoundRobin(turns) = &self.policy {
+        if let Policy::RoundRobin(turns) = &self.policy
+            && !again
+        {
             return turns.pick(fit);
         }
         let fit = (0..endpoints.len()).filter(|at| self.serves(*at) && fit(*at));

@@ -1,14 +1,14 @@
-//! Smooth weighted round robin, without a lock.
+//! Lock-free smooth weighted round robin.
 //!
-//! The order is computed once (the algorithm of nginx's `ngx_http_upstream_round_robin`), a request takes
-//! the next place in it. Weights are divided by their greatest common divisor and the order is at most
-//! 4,096 places long; larger weights are rounded to it.
+//! The order is computed once, with the algorithm of nginx's `ngx_http_upstream_round_robin`, and each request takes
+//! the next place in it. Weights are divided by their greatest common divisor. The order has at most 4,096 places;
+//! larger weights are rounded to fit.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const LONGEST: u64 = 4096;
 
-/// The order in which endpoints take turns.
+/// The order of the endpoints.
 #[derive(Debug)]
 pub(super) struct RoundRobin {
     order: Vec<u16>,
@@ -16,27 +16,27 @@ pub(super) struct RoundRobin {
 }
 
 impl RoundRobin {
-    /// An order for endpoints of these weights; a weight of 0 takes no turn unless all are 0.
+    /// The order for endpoints with these weights. An endpoint with weight 0 has no place unless all weights are 0.
     pub(super) fn new(weights: &[u32]) -> Self {
         let order = if weights.len() < 2 {
             Vec::new()
         } else {
             smooth(&reduce(weights))
         };
-        // Processes that start together would otherwise all begin with the first endpoint.
+        // Starts at a random place. Otherwise, processes that start together would all begin with the first endpoint.
         Self {
             next: AtomicUsize::new(fastrand::usize(..order.len().max(1))),
             order,
         }
     }
 
-    /// The endpoint whose turn it is among those for which `fit` holds.
+    /// The next endpoint in order for which `fit` returns true.
     pub(super) fn pick(&self, fit: impl Fn(usize) -> bool) -> Option<usize> {
         if self.order.is_empty() {
             return fit(0).then_some(0);
         }
         let turns = (0..self.order.len()).map(|_| self.turn());
-        // Others take turns meanwhile, so that a round of ours need not have met every endpoint.
+        // Other requests take places at the same time, so this round may have missed an endpoint.
         let all = self.order.iter().map(|at| usize::from(*at));
         turns.chain(all).find(|at| fit(*at))
     }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn weights_are_kept_and_spread() {
+    fn spreads_requests_by_weight() {
         assert_eq!(smooth(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
         let turns = RoundRobin::new(&[300, 100]);
         let picks: Vec<_> = (0..8).map(|_| turns.pick(|_| true)).collect();
@@ -102,17 +102,17 @@ mod tests {
     }
 
     #[test]
-    fn only_endpoints_that_fit_get_a_turn() {
+    fn chooses_only_matching_endpoints() {
         let turns = RoundRobin::new(&[1, 1, 1]);
         assert!((0..20).all(|_| turns.pick(|at| at == 2) == Some(2)));
         assert_eq!(turns.pick(|_| false), None);
     }
 
     #[test]
-    fn one_that_fits_is_found_while_others_take_turns_too() {
+    fn finds_a_match_while_others_take_places() {
         let turns = RoundRobin::new(&[99, 1]);
         for _ in 0..2 {
-            // Another thread takes a turn after each of ours: we see every second place, of a hundred.
+            // Another thread takes every second place, so this one sees only the others.
             let light = turns.pick(|at| {
                 turns.turn();
                 at == 1
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_weights_are_rounded_and_zero_takes_no_turn() {
+    fn rounds_large_weights_and_skips_zero() {
         let turns = RoundRobin::new(&[1_000_000_000, 1, 0]);
         assert!(turns.order.len() <= LONGEST as usize + 2);
         assert!(!turns.order.contains(&2) && turns.order.contains(&1));

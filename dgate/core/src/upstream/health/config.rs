@@ -1,65 +1,67 @@
-//! What health checks can be told.
+//! The configuration of health checks.
 
 use crate::units::{Duration, Statuses};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Health checks of the endpoints. Off when absent. While no endpoint is healthy, all get requests.
+/// Health checks of the endpoints. Off by default. If no endpoint is healthy, all of them get requests.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HealthConfig {
-    /// Asks each endpoint from time to time.
+    /// Sends requests to each endpoint regularly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active: Option<ActiveConfig>,
-    /// Watches the answers to requests.
+    /// Counts failed requests of clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passive: Option<PassiveConfig>,
 }
 
-/// Active health checks: `GET`s on connections of their own.
+/// Active health checks: `GET` requests on separate connections.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ActiveConfig {
-    /// The path, with a query if need be; a path in the endpoint's URL is not put before it. Default `/`.
+    /// Path, with an optional query. The path in the endpoint's URL is not added to it. Default `/`.
     #[schemars(regex(pattern = "^/[!-~]*$"))]
     pub path: String,
-    /// From one to the next. Default 5s.
+    /// Time between two checks. Default 5s.
     pub interval: Duration,
-    /// For one, connection included, up to the head of its answer. Default 1s.
+    /// Timeout for a check, including the time to connect. Default 1s.
     pub timeout: Duration,
-    /// Good ones in a row that make an endpoint healthy again. Default 2.
+    /// Number of consecutive successes that make an endpoint healthy again. Default 2.
     #[schemars(range(min = 1, max = 1000))]
     pub healthy: u32,
-    /// Bad ones in a row that make it unhealthy. Default 3.
+    /// Number of consecutive failures that make an endpoint unhealthy. Default 3.
     #[schemars(range(min = 1, max = 1000))]
     pub unhealthy: u32,
-    /// Answers that are good. Default 200-399.
+    /// Response statuses that count as successes. Default 200-399.
     pub statuses: Vec<Statuses>,
-    /// The port. Default: the endpoint's.
+    /// Port for the checks. Default: the endpoint's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub port: Option<u16>,
-    /// The `Host`. Default: the endpoint's.
+    /// `Host` header of the checks. Default: the endpoint's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[!-~]+$"))]
     pub host: Option<String>,
 }
 
-/// Passive health checks: an endpoint that fails requests is left out for a while.
+/// Passive health checks: an endpoint with failed requests is removed for a while.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct PassiveConfig {
-    /// Failed requests within `window` that eject an endpoint: no answer, or a status of 500 to 599. Default 5.
+    /// Number of failed requests within `window` that removes an endpoint. A request fails without a response, or with
+    /// a status of 500 to 599. Default 5.
     #[schemars(range(min = 1, max = 10_000))]
     pub failures: u32,
-    /// How far back failed requests count. Default 10s.
+    /// Time window for failed requests. Default 10s.
     pub window: Duration,
-    /// How long it stays ejected. Default 30s.
+    /// Time for which an endpoint is removed. Successful active checks bring it back earlier if it was down. Default
+    /// 30s.
     pub eject_for: Duration,
-    /// The largest share of the endpoints that is ejected at a time. Default 0.5.
+    /// Maximum ratio of endpoints that are removed at the same time. Default 0.5.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub max_ejected: f64,
 }

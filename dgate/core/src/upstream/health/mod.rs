@@ -1,4 +1,5 @@
-//! Whether an endpoint is fit for requests: by asking it (active), and by how requests went (passive).
+//! Health of endpoints, determined by probe requests (active checks) and by the results of normal requests (passive
+//! checks).
 
 mod config;
 mod probe;
@@ -21,20 +22,24 @@ pub(super) struct Health {
     config: HealthConfig,
     names: Option<Names>,
     begun: Instant,
-    /// By active checks.
+    /// Whether active checks have found the endpoint unhealthy.
     unhealthy: AtomicBool,
-    /// Checks of one kind in a row: good ones above 0, bad ones below.
+    /// Number of equal results of active checks in a row: positive for successes, negative for failures.
     row: AtomicI64,
-    /// Milliseconds since `begun`; 0 when it is not ejected.
+    /// In milliseconds since `begun`. 0 if the endpoint is not ejected.
     ejected_until: AtomicU64,
-    /// When requests failed, in the same milliseconds; no more than eject it.
-    failures: Mutex<VecDeque<u64>>,
+    /// The time of recent failures in the same unit, and whether there was a response. Not more than are needed to
+    /// eject the endpoint.
+    failures: Mutex<VecDeque<(u64, bool)>>,
+    /// Whether successful checks end an ejection. They do not if requests got error responses while the checks
+    /// succeeded.
+    lifted_by_checks: AtomicBool,
     way: Way,
     checking: AtomicBool,
     checks: Mutex<Option<Checks>>,
 }
 
-/// The task that asks. It ends with the health that it is for.
+/// The task of the active checks. It ends with the [`Health`] that it belongs to.
 #[derive(Debug)]
 struct Checks(JoinHandle<()>);
 
@@ -45,8 +50,8 @@ impl Drop for Checks {
 }
 
 impl Health {
-    /// Healthy, until the contrary shows. `way` leads active checks to the endpoint; they begin at once within a
-    /// tokio runtime, and else with the first request.
+    /// Healthy until a check fails. `way` describes how active checks connect. They start at once inside a tokio
+    /// runtime, otherwise with the first request.
     pub(super) fn new(config: HealthConfig, names: Option<Names>, way: Way) -> Arc<Self> {
         let health = Arc::new(Self {
             config,
@@ -56,6 +61,7 @@ impl Health {
             row: AtomicI64::new(0),
             ejected_until: AtomicU64::new(0),
             failures: Mutex::default(),
+            lifted_by_checks: AtomicBool::new(false),
             way,
             checking: AtomicBool::new(false),
             checks: Mutex::new(None),
@@ -68,7 +74,7 @@ impl Health {
         &self.config
     }
 
-    /// Begins active checks, unless there are none to do or they are under way: one load.
+    /// Starts the active checks unless they are running or turned off. Costs one atomic load.
     pub(super) fn check(self: &Arc<Self>) {
         if self.checking.load(Relaxed) {
             return;
@@ -85,12 +91,12 @@ impl Health {
         }
     }
 
-    /// Whether it gets requests; without the clock unless it was ejected.
+    /// Whether the endpoint gets requests. Reads the clock only if it was ejected.
     pub(super) fn fit(&self) -> bool {
         !self.unhealthy.load(Relaxed) && !self.ejected()
     }
 
-    /// Whether passive checks have ejected it.
+    /// Whether passive checks have ejected the endpoint.
     pub(super) fn ejected(&self) -> bool {
         let until = self.ejected_until.load(Relaxed);
         if until == 0 {
@@ -108,7 +114,7 @@ impl Health {
         false
     }
 
-    /// The word for stats: `healthy`, `unhealthy` (by active checks) or `ejected` (by passive ones).
+    /// The word for statistics: `healthy`, `unhealthy` (by active checks) or `ejected` (by passive checks).
     pub(super) fn word(&self) -> &'static str {
         match self.unhealthy.load(Relaxed) {
             true => "unhealthy",
@@ -117,26 +123,26 @@ impl Health {
         }
     }
 
-    /// Notes a request that failed; true when it is time to eject the endpoint, for which [`Self::eject`] is asked.
-    pub(super) fn failed(&self) -> bool {
+    /// Records a failed request, with or without a response. Returns true if [`Self::eject`] should be called.
+    pub(super) fn failed(&self, answered: bool) -> bool {
         let Some(passive) = &self.config.passive else {
             return false;
         };
         let now = self.now();
         let window = passive.window.as_millis() as u64;
         let mut failures = self.failures.lock();
-        failures.push_back(now);
+        failures.push_back((now, answered));
         while failures.len() > passive.failures as usize
-            || failures.front().is_some_and(|at| at + window < now)
+            || failures.front().is_some_and(|(at, _)| at + window < now)
         {
             failures.pop_front();
         }
         failures.len() == passive.failures as usize && !self.ejected()
     }
 
-    /// Leaves the endpoint out for a while, unless as many of its siblings are left out as may be.
+    /// Ejects the endpoint for a while, unless the maximum number of endpoints is ejected already.
     pub(super) fn eject<'a>(&self, siblings: impl Iterator<Item = &'a Self>) {
-        // Rare, and the only way to be sure that two do not take the last place at once.
+        // Ejections are rare. Only a lock ensures that two of them do not exceed the maximum.
         static EJECTING: Mutex<()> = Mutex::new(());
         let Some(passive) = &self.config.passive else {
             return;
@@ -153,14 +159,20 @@ impl Health {
         }
         let time = passive.eject_for.as_millis() as u64;
         self.ejected_until.store(self.now() + time.max(1), Relaxed);
-        self.failures.lock().clear();
+        let failures = std::mem::take(&mut *self.failures.lock());
+        let down = failures.iter().all(|(_, answered)| !answered) || self.row.load(Relaxed) < 0;
+        self.lifted_by_checks.store(down, Relaxed);
+        // Earlier successes do not end this ejection.
+        let _ = self
+            .row
+            .fetch_update(Relaxed, Relaxed, |row| Some(row.min(0)));
         self.log(
             "ejected",
             Some(&format!("{} requests failed", passive.failures)),
         );
     }
 
-    /// Notes an active check.
+    /// Records the result of an active check.
     fn checked(&self, active: &ActiveConfig, result: Result<(), String>) {
         let good = result.is_ok();
         let step = |row: i64| match good {
@@ -173,7 +185,12 @@ impl Health {
             true => row >= i64::from(active.healthy),
             false => -row >= i64::from(active.unhealthy),
         };
-        if enough && self.unhealthy.swap(!good, Relaxed) == good {
+        if !good {
+            self.lifted_by_checks.store(true, Relaxed);
+        }
+        let lifts = good && enough && self.lifted_by_checks.load(Relaxed);
+        let lifted = lifts && self.ejected_until.swap(0, Relaxed) != 0;
+        if enough && self.unhealthy.swap(!good, Relaxed) == good || lifted {
             let word = if good { "back" } else { "unhealthy" };
             self.log(word, result.err().as_deref());
         }
@@ -201,7 +218,7 @@ impl Health {
     }
 }
 
-/// Whether passive checks take an answer for a failure.
+/// Whether passive checks count a response as a failure.
 pub(super) fn is_failure(status: StatusCode) -> bool {
     status.is_server_error()
 }

@@ -1,11 +1,13 @@
-//! The active checks of one endpoint: a task that asks, on a connection of its own each time, so that a check
-//! sees whether a new one can be made.
+//! The active checks of an endpoint. A task sends each of them on a new connection, so that it also checks whether the
+//! endpoint accepts connections.
 
 use super::{ActiveConfig, Health};
 use crate::body::{Body, BoxError};
 use crate::target::Target;
-use crate::upstream::Protocol;
-use crate::upstream::connect::{self, Tls};
+use crate::upstream::connect;
+use crate::upstream::resolve::Resolve;
+use crate::upstream::tls::Tls;
+use crate::upstream::{HeaderCase, Protocol};
 use http::{Request, StatusCode, Uri, Version, header};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -13,17 +15,25 @@ use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How an endpoint is reached.
-#[derive(Clone, Debug)]
+/// How to connect to the endpoint.
+#[derive(Clone)]
 pub(in crate::upstream) struct Way {
     pub(in crate::upstream) target: Target,
     pub(in crate::upstream) protocol: Protocol,
+    pub(in crate::upstream) header_case: HeaderCase,
     pub(in crate::upstream) tls: Arc<Tls>,
+    pub(in crate::upstream) resolver: Arc<dyn Resolve>,
 }
 
-/// Between two checks at least, whatever is configured.
+impl std::fmt::Debug for Way {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Way").field(&self.target).finish()
+    }
+}
+
+/// Minimum time between two checks, whatever is configured.
 const SHORTEST: Duration = Duration::from_millis(10);
-/// Within which the first checks of all endpoints are spread.
+/// The first checks of all endpoints are spread over this time.
 const SPREAD: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, way: Way) {
@@ -43,9 +53,9 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, way: Way) {
         let limit = active.timeout.get();
         let result = match tokio::time::timeout(limit, ask(&way, &active)).await {
             Ok(Ok(status)) if active.statuses.iter().any(|s| s.contains(status)) => Ok(()),
-            Ok(Ok(status)) => Err(format!("health check answered {status}")),
+            Ok(Ok(status)) => Err(format!("health check returned status {status}")),
             Ok(Err(error)) => Err(format!("health check: {error}")),
-            Err(_) => Err(format!("no answer to a health check within {limit:?}")),
+            Err(_) => Err(format!("no response to the health check within {limit:?}")),
         };
         let Some(health) = health.upgrade() else {
             return;
@@ -54,9 +64,10 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, way: Way) {
     }
 }
 
-/// The status that a check is answered with. The connection ends with it.
+/// Sends a check and returns the status of the response. The connection is then closed.
 async fn ask(way: &Way, active: &ActiveConfig) -> Result<StatusCode, BoxError> {
-    let (stream, h2) = connect::connect(&way.target, way.protocol, &way.tls).await?;
+    let addresses = connect::addresses(&way.target, &*way.resolver).await?;
+    let (stream, h2) = connect::connect(&way.target, addresses, way.protocol, &way.tls).await?;
     let io = TokioIo::new(stream);
     let host = active.host.as_deref().unwrap_or(way.target.authority());
     let req = Request::get(&active.path)
@@ -67,7 +78,9 @@ async fn ask(way: &Way, active: &ActiveConfig) -> Result<StatusCode, BoxError> {
         .header(header::ACCEPT, "*/*");
     if !h2 {
         let req = req.header(header::HOST, host).body(Body::empty())?;
-        let (mut send, conn) = http1::handshake(io).await?;
+        let mut builder = http1::Builder::new();
+        builder.title_case_headers(way.header_case == HeaderCase::Title);
+        let (mut send, conn) = builder.handshake(io).await?;
         return answered(send.send_request(req), conn).await;
     }
     let (mut send, conn) = http2::handshake(TokioExecutor::new(), io).await?;
@@ -79,7 +92,7 @@ async fn ask(way: &Way, active: &ActiveConfig) -> Result<StatusCode, BoxError> {
     answered(send.send_request(req), conn).await
 }
 
-/// The status of an answer, driving its connection.
+/// Drives the connection until the response arrives, and returns its status.
 async fn answered<B, T>(
     answer: impl Future<Output = hyper::Result<http::Response<B>>>,
     conn: impl Future<Output = T>,
@@ -88,7 +101,7 @@ async fn answered<B, T>(
     tokio::select! {
         biased;
         answer = &mut answer => Ok(answer?.status()),
-        // Whoever answers and closes at once has answered.
+        // The upstream may respond and close the connection at the same time.
         _ = conn => Ok(answer.await?.status()),
     }
 }

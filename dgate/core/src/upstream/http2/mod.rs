@@ -1,68 +1,69 @@
-//! HTTP/2 towards an endpoint: the connections of one worker, which its requests share.
+//! HTTP/2 connections to an endpoint. The requests of one worker share them.
 //!
-//! A request takes a [`Place`] on the first connection that has room for one more stream; the upstream says how many
-//! it takes. Where none has room another is opened, and the requests that come meanwhile wait for the same one, as many
-//! as will fit on it, and share its failure. A connection is ready once the upstream's `SETTINGS` have come, as in gRPC:
-//! before, nobody knows whether it speaks HTTP/2 at all, nor how many streams it takes.
+//! A request takes a [`Place`] on the first connection that has room for another stream. The upstream sets the number
+//! of streams. If no connection has room, a new one is opened. Requests that arrive in the meantime wait for the same
+//! one, as many as will fit on it, and fail with it. A connection is ready when the upstream's `SETTINGS` have arrived,
+//! as in gRPC. Before that, it is unknown whether the upstream speaks HTTP/2 and how many streams it accepts.
 //!
-//! A connection is a task. It ends with the other side, or when neither these [`Connections`] nor a request hold it.
+//! Each connection is a task. It ends when the upstream closes it, or when neither the [`Connections`] nor a request
+//! uses it.
 
 mod stream;
 
+use super::client::MAX_HEAD;
 use super::connect::{Stream, not_connected};
 use super::within::within;
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
+use h2::Reason;
 use h2::client::{Builder, SendRequest};
 use parking_lot::Mutex;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) use stream::send;
 
-/// What an answer may have on its way to a client that does not read: enough for 20 MB/s over a distance of 50 ms.
+/// Buffer for a response whose client does not read. Enough for 20 MB/s at a round-trip time of 50 ms.
 const STREAM_WINDOW: u32 = 1024 * 1024;
-/// What all of them may have, which is no limit beside the one above: where a few clients that do not read could use
-/// it up, nobody else's answer would come. Go has the same.
+/// Total buffer for all responses of a connection. It is so large that only the limit per stream applies. Otherwise, a
+/// few clients that do not read could block the responses of all others. Go uses the same value.
 const CONNECTION_WINDOW: u32 = 1024 * 1024 * 1024;
-/// The largest head of an answer, as over HTTP/1.1.
-const MAX_HEAD: u32 = super::pool::READ_BUFFER as u32;
-/// What an upload may have in memory beside what the upstream's windows take.
+/// Buffer for an upload, in addition to the upstream's windows.
 const SEND_BUFFER: usize = 128 * 1024;
-/// How many streams an upstream is thought to take before one has said it (RFC 9113 §6.5.2 asks for 100 at least).
+/// The assumed number of streams before an upstream has set one (RFC 9113 §6.5.2 recommends at least 100).
 const USUAL_STREAMS: usize = 100;
 
-/// The HTTP/2 connections of one worker to one endpoint.
+/// The HTTP/2 connections of a worker to an endpoint.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The oldest first: it is filled first, so that those that a burst has opened come to rest.
+    /// Oldest first. The oldest connection is filled first, so that additional connections become idle after a burst.
     open: Vec<Kept>,
     opening: Option<Opening>,
-    /// How many streams the last one took.
+    /// The number of streams that the last connection accepted.
     streams: Option<usize>,
-    /// Whether the last one spoke HTTP/1.1, so that nobody waits for another's.
+    /// Whether the last connection used HTTP/1.1, so that requests do not wait for each other's connections.
     http1: bool,
 }
 
 struct Kept {
     connection: Connection,
-    /// Whether it had a request since the last sweep.
+    /// Whether the connection had a request since the last sweep.
     used: bool,
-    /// The last sweep that found it in use.
+    /// The time of the last sweep that found the connection in use.
     rested: Instant,
 }
 
-/// A connection that is being opened, while somebody waits for it.
+/// A connection that is being opened for waiting requests.
 struct Opening {
     opened: WeakShared<BoxFuture<'static, Result<Opened, Arc<Error>>>>,
     waiting: usize,
@@ -71,19 +72,44 @@ struct Opening {
 #[derive(Clone)]
 enum Opened {
     Http2(Connection),
-    /// ALPN has chosen HTTP/1.1: for the first who takes it.
+    /// ALPN has chosen HTTP/1.1. The first request that takes the connection gets it.
     Http1(Arc<Mutex<Option<Stream>>>),
+    Declined,
 }
 
-/// What a request gets that found no room.
+/// Which connection a request accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wish {
+    Any,
+    /// A new connection, which other requests may share.
+    New,
+    /// A new connection on which this is the first request.
+    Alone,
+}
+
+impl Wish {
+    /// What to try if the connection has ended before the response. `None` if there is nothing left to try.
+    pub(super) fn next(self) -> Option<Self> {
+        match self {
+            Self::Any => Some(Self::New),
+            // Some upstreams close each connection after one request, and all other requests on it fail.
+            Self::New => Some(Self::Alone),
+            Self::Alone => None,
+        }
+    }
+}
+
+/// The result if no open connection has room.
 pub(super) enum Found {
     Http2(Place),
-    /// A new connection that speaks HTTP/1.1.
+    /// A new HTTP/1.1 connection.
     Http1(Stream),
+    /// The upstream requires HTTP/1.1, although it negotiated HTTP/2.
+    Declined,
 }
 
 impl Connections {
-    /// A place on a connection that is open.
+    /// Takes a place on an open connection.
     pub(super) fn place(&self) -> Option<Place> {
         let mut state = self.0.lock();
         state.open.retain_mut(|kept| !kept.connection.is_closed());
@@ -94,25 +120,28 @@ impl Connections {
         })
     }
 
-    /// A place on a connection that `connect` opens, for this request or for another one. Each attempt to open one
-    /// ends after `limit`, so that those who keep coming do not keep one alive that leads nowhere.
+    /// Takes a place on a new connection from `connect`, which this request or another one opens. Each attempt to
+    /// connect ends after `limit`, so that new requests do not keep a hanging attempt alive.
     ///
     /// # Errors
-    /// What went wrong with the connection that this request waited for.
+    /// The error of the connection for which this request has waited.
     pub(super) async fn open<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
+        wish: Wish,
         connect: impl Fn() -> F,
     ) -> Result<Found, Error>
     where
         F: Future<Output = Result<(Stream, bool), BoxError>> + Send + 'static,
     {
         loop {
-            // Another one may have been opened, or have got room, meanwhile.
-            if let Some(place) = self.place() {
+            // In the meantime, another connection may have been opened or have got room.
+            if wish == Wish::Any
+                && let Some(place) = self.place()
+            {
                 return Ok(Found::Http2(place));
             }
-            let alone = self.0.lock().http1;
+            let alone = wish == Wish::Alone || self.0.lock().http1;
             let opened = match alone {
                 true => self.clone().opened(limit, connect()).await,
                 false => self.join(limit, &connect).await,
@@ -132,16 +161,17 @@ impl Connections {
                         return Ok(Found::Http1(stream));
                     }
                 }
+                Opened::Declined => return Ok(Found::Declined),
             }
         }
     }
 
-    /// Closes what had no request for `rest`; says how many are left.
+    /// Closes connections without a request for `rest`. Returns the number of remaining ones.
     pub(super) fn sweep(&self, rest: Duration) -> usize {
         let now = Instant::now();
         let mut state = self.0.lock();
         state.open.retain_mut(|kept| {
-            if std::mem::take(&mut kept.used) || kept.connection.streams.load(Relaxed) > 0 {
+            if std::mem::take(&mut kept.used) || kept.connection.used.streams.load(Relaxed) > 0 {
                 kept.rested = now;
             }
             now - kept.rested < rest && !kept.connection.is_closed()
@@ -153,7 +183,7 @@ impl Connections {
         self.0.lock().open.is_empty()
     }
 
-    /// The connection that is being opened, if there will be room on it; else one more.
+    /// Joins the connection that is being opened, if it will have room. Otherwise opens another one.
     fn join<F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
@@ -187,7 +217,10 @@ impl Connections {
         let opening = async {
             let (stream, http2) = connect.await?;
             Ok(match http2 {
-                true => Opened::Http2(Connection::new(stream).await?),
+                true => match Connection::new(stream).await {
+                    Err(error) if declines(&error) => Opened::Declined,
+                    connection => Opened::Http2(connection?),
+                },
                 false => Opened::Http1(Arc::new(Mutex::new(Some(stream)))),
             })
         };
@@ -208,7 +241,13 @@ impl Connections {
     }
 }
 
-/// An error once more, for another request.
+/// Whether the upstream closed a new connection because it requires HTTP/1.1.
+fn declines(error: &BoxError) -> bool {
+    let error = error.downcast_ref::<h2::Error>();
+    error.and_then(h2::Error::reason) == Some(Reason::HTTP_1_1_REQUIRED)
+}
+
+/// A copy of an error for another request.
 fn same(error: &Error) -> Error {
     let same = Error::new(error.kind());
     match error.cause_text() {
@@ -217,29 +256,36 @@ fn same(error: &Error) -> Error {
     }
 }
 
-/// A connection that has said how many streams it takes. Clone: two counts.
+/// A connection whose number of streams is known. Cloning costs two reference counts.
 #[derive(Clone)]
 struct Connection {
     send: SendRequest<Bytes>,
-    /// Places taken.
-    streams: Arc<AtomicUsize>,
+    used: Arc<Used>,
+}
+
+#[derive(Default)]
+struct Used {
+    /// Number of places taken.
+    streams: AtomicUsize,
+    /// Whether a request on this connection got a response.
+    answered: AtomicBool,
 }
 
 impl Connection {
-    /// Greets the upstream and waits for its settings.
+    /// Does the handshake and waits for the settings of the upstream.
     async fn new(stream: Stream) -> Result<Self, BoxError> {
-        stream.keep_alive()?;
+        let stream = stream.shared()?;
         let (send, mut task) = Builder::new()
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_header_list_size(MAX_HEAD)
+            .max_header_list_size(MAX_HEAD as u32)
             .max_send_buffer_size(SEND_BUFFER)
             .initial_max_send_streams(0)
             .handshake(stream)
             .await?;
-        let streams = Arc::default();
-        let connection = Self { send, streams };
+        let used = Arc::default();
+        let connection = Self { send, used };
         poll_fn(|cx| match pin!(&mut task).poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Err(match ended {
                 Ok(()) => {
@@ -259,12 +305,12 @@ impl Connection {
         Ok(connection)
     }
 
-    /// How many streams the upstream takes at a time.
+    /// The number of concurrent streams that the upstream accepts.
     fn room(&self) -> usize {
         self.send.current_max_send_streams()
     }
 
-    /// Whether it takes no more requests: it has ended, or the upstream said that it will.
+    /// Whether the connection accepts no more requests, because it has ended or the upstream is closing it.
     fn is_closed(&mut self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
         matches!(self.send.poll_ready(&mut cx), Poll::Ready(Err(_)))
@@ -273,16 +319,19 @@ impl Connection {
     fn place(&self) -> Option<Place> {
         let room = self.room();
         let taken = |streams| (streams < room).then_some(streams + 1);
-        self.streams.fetch_update(Relaxed, Relaxed, taken).ok()?;
+        self.used
+            .streams
+            .fetch_update(Relaxed, Relaxed, taken)
+            .ok()?;
         Some(Place(self.clone()))
     }
 }
 
-/// Room for one request on a connection, until it is dropped.
+/// Room for one request on a connection. It is free again when the value is dropped.
 pub(super) struct Place(Connection);
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.0.streams.fetch_sub(1, Relaxed);
+        self.0.used.streams.fetch_sub(1, Relaxed);
     }
 }

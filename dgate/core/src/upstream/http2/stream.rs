@@ -1,13 +1,13 @@
-//! One request over a place on an HTTP/2 connection, and the body of its answer.
+//! Sends one request over an HTTP/2 connection and reads the response body.
 //!
-//! The task of the request sends its body until the head of the answer has come. What is left then, as of a stream in
-//! both directions, goes on in a task that ends with the answer: a client that does not read must not hold up what it
-//! sends.
+//! The task of the request sends the request body until the response head arrives. The rest, for example of a
+//! bidirectional stream, is sent by another task that ends with the response. A client that does not read the response
+//! therefore does not block its own upload.
 
 use super::Place;
 use crate::body::{Body, BoxError, Request};
 use crate::error::{Error, ErrorKind};
-use crate::upstream::client::{BodyError, Failure, Idle, Sent, from_body};
+use crate::upstream::client::{Around, BodyError, Failure, Idle, Refusal, Sent, from_body};
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::CONTENT_LENGTH;
@@ -15,28 +15,31 @@ use http_body::{Body as _, Frame, SizeHint};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Most that is kept of a request body, to send it again if the upstream has not processed it: what a call of gRPC
-/// usually has, and as much as retries keep.
+/// Maximum number of request body bytes kept for sending the request again if the upstream has not processed it. This
+/// covers a usual gRPC call, and equals the limit for retries.
 const KEPT: usize = 64 * 1024;
 
-/// Sends a request; ready with the head of the answer.
+/// Sends a request and returns when the response head arrives.
 pub(in crate::upstream) async fn send(
     mut place: Place,
     req: Request,
-    idle: Option<Duration>,
+    around: Around<'_>,
 ) -> Result<Sent, Failure> {
     let (head, body) = req.into_parts();
     let head = http::Request::from_parts(head, ());
     let ended = body.is_end_stream();
     let (mut answer, stream) = match place.0.send.send_request(head, ended) {
         Ok(begun) => begun,
-        // It has ended since the place was taken.
-        Err(error) => return Err(Failure::Refused(Some(body), refused(error))),
+        // The connection has ended since the place was taken.
+        Err(error) => {
+            let refusal = refusal(&error).unwrap_or(Refusal::Leaving);
+            return Err(Failure::Refused(refusal, Some(body), refused(error)));
+        }
     };
     let mut upload = Upload {
         body,
@@ -45,7 +48,13 @@ pub(in crate::upstream) async fn send(
         next: None,
         sent: Some(Vec::new()),
     };
+    let hearer = around.client.filter(|client| client.takes_interim());
     let answered = poll_fn(|cx| {
+        if hearer.is_some() {
+            while let Poll::Ready(Some(Ok(interim))) = answer.poll_informational(cx) {
+                around.inform(interim);
+            }
+        }
         if let Poll::Ready(answer) = Pin::new(&mut answer).poll(cx) {
             return Poll::Ready(Ok(answer));
         }
@@ -56,13 +65,19 @@ pub(in crate::upstream) async fn send(
     });
     let response = match answered.await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) if is_refusal(&error) => {
-            return Err(Failure::Refused(upload.again(), refused(error)));
+        Ok(Err(error)) => {
+            return Err(match refusal(&error) {
+                Some(refusal) => Failure::Refused(refusal, upload.again(), refused(error)),
+                None if !error.is_reset() && place.0.used.answered.load(Relaxed) => {
+                    Failure::Ended(failure(error))
+                }
+                None => Failure::Failed(failure(error)),
+            });
         }
-        Ok(Err(error)) => return Err(Failure::Failed(failure(error))),
         Err(error) => return Err(Failure::Failed(from_body(BodyError::of(&error), error))),
     };
     let now = Instant::now();
+    place.0.used.answered.store(true, Relaxed);
     if response.body().is_end_stream() {
         return Ok(Sent::Answer(response.map(|_| Body::empty()), now));
     }
@@ -74,17 +89,23 @@ pub(in crate::upstream) async fn send(
             stream,
             held: Some((rest, place)),
             length,
-            idle: Idle::new(idle),
+            idle: Idle::new(around.idle),
         })
     });
     Ok(Sent::Answer(response, now))
 }
 
-/// Whether nothing of a request was processed ([RFC 9113 §8.7](https://www.rfc-editor.org/rfc/rfc9113#section-8.7)): it
-/// was refused, or came after the last one that the upstream took before it went away.
-fn is_refusal(error: &h2::Error) -> bool {
-    let refused = error.reason() == Some(Reason::REFUSED_STREAM);
-    error.is_remote() && (error.is_go_away() || refused)
+/// The reason why the upstream did not process a request at all ([RFC 9113
+/// §8.7](https://www.rfc-editor.org/rfc/rfc9113#section-8.7)). `None` if it may have processed it.
+fn refusal(error: &h2::Error) -> Option<Refusal> {
+    match error.reason() {
+        _ if !error.is_remote() => None,
+        Some(Reason::HTTP_1_1_REQUIRED) => Some(Refusal::Http2),
+        // The request came after the last one that the upstream accepted.
+        _ if error.is_go_away() => Some(Refusal::Leaving),
+        Some(Reason::REFUSED_STREAM) => Some(Refusal::Request),
+        _ => None,
+    }
 }
 
 fn refused(error: h2::Error) -> Error {
@@ -99,20 +120,20 @@ fn failure(error: h2::Error) -> Error {
     Error::new(kind).with_cause(error)
 }
 
-/// The body of a request on its way.
+/// A request body that is being sent.
 struct Upload {
     body: Body,
     ended: bool,
     stream: SendStream<Bytes>,
-    /// Taken from the body, and waits for room in the upstream's windows. It is taken first, since room that is
-    /// reserved for what may never come is missing elsewhere.
+    /// Data from the body that waits for room in the upstream's windows. Capacity is reserved only after the data is
+    /// available, because other streams need it too.
     next: Option<Bytes>,
-    /// All that was taken from the body, while it is little and the answer has not come.
+    /// All data taken from the body, while it is small and the response has not arrived.
     sent: Option<Vec<Bytes>>,
 }
 
 impl Upload {
-    /// Ready when all has been sent or the upstream wants no more: the answer says which.
+    /// Ready when everything is sent, or when the upstream wants no more. The response shows which.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), axum_core::Error>> {
         while !self.ended {
             if self.stream.poll_reset(cx).is_ready() {
@@ -130,7 +151,7 @@ impl Upload {
                     }
                 }
                 self.ended = self.body.is_end_stream();
-                // Errors of the stream are the answer's.
+                // Errors of the stream are reported by the response.
                 let _ = self.stream.send_data(next, self.ended);
                 continue;
             }
@@ -142,7 +163,7 @@ impl Upload {
                 }
                 Err(error) => {
                     self.ended = true;
-                    // An end would make it look whole.
+                    // A normal end would make the body look complete.
                     self.stream.send_reset(Reason::CANCEL);
                     return Poll::Ready(Err(error));
                 }
@@ -155,10 +176,10 @@ impl Upload {
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
             Ok(data) => {
-                self.sent = self.sent.take().filter(|sent| {
-                    let length: usize = sent.iter().map(Bytes::len).sum();
-                    length + data.len() <= KEPT
-                });
+                // The last frame is kept whatever its size, because the upstream's first window accepts no more than
+                // the frames before it.
+                self.sent = (self.sent.take())
+                    .filter(|sent| sent.iter().map(Bytes::len).sum::<usize>() <= KEPT);
                 if let Some(sent) = &mut self.sent {
                     sent.push(data.clone());
                 }
@@ -176,7 +197,7 @@ impl Upload {
         }
     }
 
-    /// The body from its start.
+    /// The body from its start, if it was kept.
     fn again(self) -> Option<Body> {
         let rest = (!self.ended).then_some(self.body);
         let sent = self.sent?;
@@ -191,7 +212,7 @@ impl Upload {
     }
 }
 
-/// A body of which something was read, from its start.
+/// A partly read body, from its start.
 struct Again {
     sent: VecDeque<Bytes>,
     rest: Option<Body>,
@@ -224,7 +245,7 @@ impl http_body::Body for Again {
             return SizeHint::with_exact(sent);
         };
         let mut hint = SizeHint::new();
-        // The upper bound first: the lower one must never be above it.
+        // The upper bound first, because the lower one must never exceed it.
         if let Some(upper) = rest.upper() {
             hint.set_upper(upper.saturating_add(sent));
         }
@@ -233,7 +254,7 @@ impl http_body::Body for Again {
     }
 }
 
-/// An upload that goes on beside its answer, and ends with it.
+/// An upload that continues beside its response, and ends with it.
 struct Uploading(JoinHandle<()>);
 
 impl Uploading {
@@ -253,12 +274,12 @@ impl Drop for Uploading {
     }
 }
 
-/// The body of an answer.
+/// A response body.
 struct Answer {
     stream: RecvStream,
-    /// Until the end: the rest of the request, and the place.
+    /// The rest of the upload and the place on the connection, until the response has ended.
     held: Option<(Option<Uploading>, Place)>,
-    /// What is left of a declared length.
+    /// The remaining part of a declared length.
     length: Option<u64>,
     idle: Idle,
 }
@@ -266,7 +287,7 @@ struct Answer {
 impl Answer {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         while let Some(data) = ready!(self.stream.poll_data(cx)?) {
-            // It goes on to the client at once: the upstream may send as much again.
+            // The data goes to the client at once, so the upstream may send the same amount again.
             let _ = self.stream.flow_control().release_capacity(data.len());
             if !data.is_empty() {
                 let left = self

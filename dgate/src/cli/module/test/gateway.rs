@@ -1,4 +1,4 @@
-//! A gateway as a test describes it: one bundle, through the same validation and compilation as everywhere.
+//! Creates the gateway that a test describes, from a bundle with the usual validation and compilation.
 
 use crate::cli::module::show::report;
 use crate::cli::module::sources::Sources;
@@ -7,6 +7,7 @@ use crate::gateway::{DGate, Declared, StartError, apply_bundle};
 use crate::js::Engine;
 use crate::js::testing::{Plan, Serve};
 use crate::resource::Language;
+use crate::start::Builder;
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
@@ -58,8 +59,8 @@ struct Consumer {
     metadata: Value,
 }
 
-/// Makes the gateway of a test.
-pub(super) fn make(plan: Plan) -> Result<Serve, String> {
+/// Creates the gateway of a test.
+pub(super) fn make(program: Builder, plan: Plan) -> Result<Serve, String> {
     let options: Options = serde_json::from_value(plan.options).map_err(|e| e.to_string())?;
     let mut sources = Sources::default();
     let mut own: HashMap<String, Map<String, Value>> = HashMap::new();
@@ -108,7 +109,7 @@ pub(super) fn make(plan: Plan) -> Result<Serve, String> {
                 item["namespace"] = json!(namespace);
             }
         }
-        // Otherwise only the namespace `default` takes every host.
+        // Otherwise, only the namespace `default` gets requests for all hosts.
         bundle["domains"] = json!([{"namespace": namespace, "name": "test", "patterns": ["*"]}]);
     }
     let declared = Declared {
@@ -117,7 +118,8 @@ pub(super) fn make(plan: Plan) -> Result<Serve, String> {
         source: None,
         prefix: "",
     };
-    let gateway = build(plan.engine, options.consumer, &declared).map_err(|e| report(&e))?;
+    let gateway =
+        build(program, plan.engine, options.consumer, &declared).map_err(|e| report(&e))?;
     Ok(Arc::new(move |mut request: Request, ip| {
         let peer = SocketAddr::new(ip, 40_000);
         request
@@ -132,11 +134,12 @@ pub(super) fn make(plan: Plan) -> Result<Serve, String> {
 }
 
 fn build(
+    program: Builder,
     engine: Engine,
     consumer: Option<Consumer>,
     declared: &Declared<'_>,
 ) -> Result<DGate, StartError> {
-    let mut builder = DGate::builder().engine(engine).config(Config::default());
+    let mut builder = program.engine(engine).config(Config::default());
     if let Some(consumer) = consumer {
         let mut identity = Identity::default();
         identity.name = consumer.name;
@@ -149,7 +152,7 @@ fn build(
     Ok(gateway)
 }
 
-/// Adds one of the route's modules; gives its name and the fields of its resource.
+/// Adds a module of the route. Returns its name and the fields of its resource.
 fn add(
     sources: &mut Sources,
     folder: &Path,
@@ -181,17 +184,17 @@ fn add(
     Ok((name, fields))
 }
 
-/// The file that a test means by a name without extension.
+/// The file for a name without extension.
 fn beside(folder: &Path, name: &str) -> Result<PathBuf, String> {
     let candidates = ["ts", "js"].map(|extension| folder.join(format!("{name}.{extension}")));
     let mut all = candidates.into_iter().chain([folder.join(name)]);
     let found = all.find(|path| path.is_file());
-    // `./x` is written without its dot in messages.
+    // Messages show `./x` without the dot.
     let found = found.map(|path| path.components().collect());
     found.ok_or_else(|| format!("there is no module `{name}`: neither {name}.ts nor {name}.js"))
 }
 
-/// The resource; retries of a test do not wait.
+/// The service resource. Retries in tests do not wait.
 fn service(given: Value) -> Value {
     let mut service = match given {
         Value::Object(fields) => fields,
@@ -208,7 +211,7 @@ fn service(given: Value) -> Value {
     Value::Object(service)
 }
 
-/// In place of a plugin that recognises consumers.
+/// Replaces a plugin that recognises consumers.
 struct Recognised(Identity);
 
 #[async_trait]

@@ -1,11 +1,14 @@
-//! `dgate module test`: finds test files, runs them one after the other, and says how it went.
+//! `dgate module test`: finds test files, runs them one after the other, and reports the results.
 
 mod gateway;
 
+use super::secrets::{self, Secrets};
 use super::show::{Texts, fault};
+use crate::cli::words::Words;
 use crate::cli::{INVALID, complain};
 use crate::js::testing::{Failed, Make, Mode, TestFile, Unloaded};
 use crate::js::{LoadError, Said, family};
+use crate::start::Builder;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,15 +18,17 @@ use std::time::Instant;
 /// Arguments of `dgate module test`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Test {
-    /// Test files, and folders in which they are looked for, deep down
+    /// Test files, and folders to search for them
     #[arg(value_name = "PATH", default_value = ".", value_hint = clap::ValueHint::AnyPath)]
     paths: Vec<PathBuf>,
-    /// Run only tests whose name, with that of its groups, contains this text; upper and lower case are the same
-    #[arg(short, long, value_name = "TEXT")]
+    /// Run only tests whose name, or that of a group around them, contains this text; case is ignored
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     filter: Option<String>,
+    #[command(flatten)]
+    secrets: secrets::Options,
 }
 
-/// How many there are of each.
+/// The number of tests for each result.
 #[derive(Default)]
 struct Count {
     passed: usize,
@@ -32,12 +37,12 @@ struct Count {
     todo: usize,
     /// Files that do not compile.
     invalid: usize,
-    /// Files in which `test.only` leaves some out.
+    /// Files in which `test.only` skips tests.
     only: usize,
 }
 
 impl Test {
-    pub(super) fn run(self) -> ExitCode {
+    pub(super) fn run(self, program: Builder) -> ExitCode {
         let mut files = Vec::new();
         for path in &self.paths {
             if let Err((path, error)) = find(path, true, &mut files) {
@@ -47,7 +52,7 @@ impl Test {
         }
         files.sort();
         files.dedup();
-        // One thread: whatever a test waits for is then a matter of order, not of scheduling.
+        // One thread makes the order of events in tests deterministic.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -58,12 +63,28 @@ impl Test {
                 return ExitCode::FAILURE;
             }
         };
+        let secrets = match self.secrets.read() {
+            Ok(secrets) => secrets,
+            Err(error) => {
+                complain(&error, None);
+                return ExitCode::FAILURE;
+            }
+        };
         let filter = self.filter.as_deref().map(str::to_lowercase);
+        let make: Make = Arc::new(move |plan| gateway::make(program.clone(), plan));
         let mut count = Count::default();
         let mut out = std::io::stdout();
         let ran = runtime.block_on(async {
             for file in &files {
-                run(file, filter.as_deref(), &mut count, &mut out).await?;
+                run(
+                    file,
+                    make.clone(),
+                    filter.as_deref(),
+                    &secrets,
+                    &mut count,
+                    &mut out,
+                )
+                .await?;
             }
             count.summary(&mut out)
         });
@@ -81,11 +102,11 @@ impl Test {
             let (what, hint) = match (&self.filter, files.is_empty()) {
                 (Some(filter), false) => (
                     format!("no test has `{filter}` in its name"),
-                    "names are those of groups and test, with a space between",
+                    "a name consists of the names of the groups and of the test, separated by spaces",
                 ),
                 _ => (
-                    "there is no test".to_owned(),
-                    "tests are in files *.test.ts and *.test.js: `dgate module test [PATH…]`",
+                    "no tests found".to_owned(),
+                    "tests must be in files named *.test.ts or *.test.js: `dgate module test [PATH…]`",
                 ),
             };
             complain(&what, Some(hint));
@@ -98,7 +119,7 @@ impl Test {
     }
 }
 
-/// Collects test files; one that is named is taken whatever its name is.
+/// Collects test files. A file that is passed explicitly may have any name.
 fn find(
     path: &Path,
     named: bool,
@@ -118,7 +139,7 @@ fn find(
     }
     for entry in std::fs::read_dir(path).map_err(wrong)? {
         let entry = entry.map_err(wrong)?;
-        // Links are not followed: they may go round.
+        // Does not follow links, because they may form a loop.
         if !entry.file_type().map_err(wrong)?.is_symlink() {
             find(&entry.path(), false, files)?;
         }
@@ -128,13 +149,14 @@ fn find(
 
 async fn run(
     path: &Path,
+    make: Make,
     filter: Option<&str>,
+    secrets: &Secrets,
     count: &mut Count,
     out: &mut impl Write,
 ) -> std::io::Result<()> {
     let texts = texts(path);
-    let make: Make = Arc::new(gateway::make);
-    let file = match TestFile::load(path, make).await {
+    let file = match TestFile::load(path, make, secrets.clone()).await {
         Ok(file) => file,
         Err(Unloaded::Invalid(error)) => {
             count.invalid += 1;
@@ -181,7 +203,7 @@ async fn run(
             Ok(()) => {
                 count.passed += 1;
                 writeln!(out, "  ok    {} ({took} ms)", test.name)?;
-                // What passes is only shown what it says itself.
+                // For a passed test, only the output of the test itself is shown.
                 let own: Vec<_> = file.log();
                 let name = path.file_stem().unwrap_or_default().to_string_lossy();
                 let own: Vec<_> = own.into_iter().filter(|s| s.module == name).collect();
@@ -197,7 +219,7 @@ async fn run(
     Ok(())
 }
 
-/// The files that stack traces of a test may name: those beside it.
+/// The files that a test's stack traces may refer to: those in the same folder.
 fn texts(path: &Path) -> Texts {
     let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
     let beside = std::fs::read_dir(folder.unwrap_or(Path::new(".")));
@@ -220,7 +242,7 @@ fn invalid(path: &Path, error: &LoadError) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The message of a failure, the place in the file, and the log.
+/// Prints the message of a failure, its source lines and the log.
 fn tell(failed: &Failed, texts: &Texts, out: &mut impl Write) -> std::io::Result<()> {
     writeln!(out, "{}", indented(&failed.message))?;
     if let Some((place, lines)) = texts.place(&failed.message) {

@@ -1,20 +1,19 @@
-//! What the algorithms are called on both sides, and how they fail. Hashes and curves cross from JavaScript as
-//! their index in the lists of `crypto.js`.
+//! Algorithms and errors. JavaScript passes hashes and curves as an index into the lists of `crypto.js`.
 
 use aws_lc_rs::{digest, hkdf, hmac, pbkdf2, signature};
 use rquickjs::{Ctx, Exception};
 use thiserror::Error;
 
-/// Why an operation of `crypto.subtle` fails: the kinds are the names of the `DOMException`s of the W3C text.
+/// Why an operation of `crypto.subtle` failed. The variants correspond to the `DOMException` names of the W3C standard.
 #[derive(Debug, Error)]
 pub(super) enum Fail {
-    /// The key given is no such key.
+    /// The key data is invalid.
     #[error("{0}")]
     Data(&'static str),
-    /// The algorithm, or this use of it, does not exist here.
+    /// The algorithm or this use of it is not supported.
     #[error("{0}")]
     NotSupported(&'static str),
-    /// The operation itself failed.
+    /// The operation failed.
     #[error("{0}")]
     Operation(&'static str),
 }
@@ -31,7 +30,7 @@ impl Fail {
     }
 }
 
-/// A hash function; the order is that of `HASHES` in `crypto.js`.
+/// A hash function, in the order of `HASHES` in `crypto.js`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hash {
     Sha1,
@@ -48,7 +47,7 @@ impl Hash {
         hash.ok_or(Fail::NotSupported("unknown hash"))
     }
 
-    /// By the name that `node:crypto` knows it by, in any case: `sha256`, `SHA-256`.
+    /// Finds a hash by the name that `node:crypto` uses, in any case: `sha256`, `SHA-256`.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         const NAMES: [(&str, &str); 4] = [
             ("sha1", "sha-1"),
@@ -98,13 +97,13 @@ impl Hash {
         }
     }
 
-    /// Bytes of the hash.
+    /// Size of the hash in bytes.
     pub(super) fn len(self) -> usize {
         self.digest().output_len()
     }
 }
 
-/// A curve of ECDSA; the order is that of `CURVES` in `crypto.js`.
+/// An elliptic curve for ECDSA, in the order of `CURVES` in `crypto.js`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Curve {
     P256,
@@ -120,7 +119,7 @@ impl Curve {
         curve.ok_or(Fail::NotSupported("unknown curve"))
     }
 
-    /// Bytes of a coordinate.
+    /// Size of a coordinate in bytes.
     pub(super) fn size(self) -> usize {
         match self {
             Self::P256 => 32,
@@ -129,7 +128,7 @@ impl Curve {
         }
     }
 
-    /// The object identifier's content octets.
+    /// The content octets of the object identifier.
     pub(super) fn oid(self) -> &'static [u8] {
         match self {
             Self::P256 => &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07],
@@ -138,7 +137,7 @@ impl Curve {
         }
     }
 
-    /// The hash of [`signing`](Self::signing) and [`verifying`](Self::verifying).
+    /// The hash for [`signing`](Self::signing) and [`verifying`](Self::verifying).
     pub(super) fn hash(self) -> Hash {
         match self {
             Self::P256 => Hash::Sha256,

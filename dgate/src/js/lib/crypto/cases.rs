@@ -1,5 +1,5 @@
-//! What the tests of `crypto` and `dgate/crypto` run: a name, the body of an async function, and the JSON it ends
-//! with. [`PRELUDE`] and [`vectors`] come before the bodies; `dgate/crypto` is `c` in them.
+//! The test cases of `crypto` and `dgate/crypto`: a name, the body of an async function, and its result as JSON.
+//! [`PRELUDE`] and [`vectors`] precede the bodies, in which `dgate/crypto` is `c`.
 
 /// Functions that the bodies use.
 pub(crate) const PRELUDE: &str = r#"
@@ -15,8 +15,8 @@ const EC_JWK = { kty: "EC", crv: "P-256", x: "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu
 const ED_JWK = { kty: "OKP", crv: "Ed25519", x: "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo", d: "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A" };
 "#;
 
-/// Keys and signatures made by another implementation (Python's `cryptography`), as `V`: their names are
-/// `<key>_<format>` and `<key>_<hash>`, and the text that is signed is `m`.
+/// Keys and signatures created with another implementation (Python's `cryptography`), as `V`. Their names are
+/// `<key>_<format>` and `<key>_<hash>`. The signed text is `m`.
 pub(crate) fn vectors() -> String {
     format!("const V = {};\n", include_str!("vectors.json"))
 }
@@ -104,7 +104,7 @@ pub(crate) const CASES: &[(&str, &str, &str)] = &[
     ("hash_copies", "const a = c.createHash('sha1').update('ab'); const b = a.copy(); return [a.update('c').digest('hex').slice(0, 8), b.update('c').digest('hex').slice(0, 8), thrown(() => a.copy()), a === a];", r#"["a9993e36","a9993e36","Error",true]"#),
     ("hash_is_over_after_its_digest", "const h = c.createHash('sha1'); h.digest(); return [thrown(() => h.digest()), thrown(() => h.update('x')), h.update === c.createHash('sha1').update];", r#"["Error","Error",true]"#),
     ("hash_refuses", "const h = () => c.createHash('sha1'); return [() => c.createHash('md5'), () => c.createHash('nope'), () => c.createHash(), () => c.createHash(1), () => h().update(1), () => h().update(), () => h().update(null), () => h().update('x', 'ebcdic'), () => h().update('abc', 'hex'), () => h().update('$', 'base64'), () => h().digest('x'), () => h().update.call({}, 'x'), () => c.createHmac('sha1'), () => c.createHmac('sha1', null)].map((f) => thrown(f) !== 'nothing');", "[true,true,true,true,true,true,true,true,true,true,true,true,true,true]"),
-    ("unknown_hash_names_those_there_are", "try { c.createHash('md5'); } catch (e) { return [e.name, e.message]; }", r#"["TypeError","unknown hash md5: there are sha1, sha256, sha384 and sha512"]"#),
+    ("unknown_hash_lists_supported_ones", "try { c.createHash('md5'); } catch (e) { return [e.name, e.message]; }", r#"["TypeError","unknown hash md5: use sha1, sha256, sha384 or sha512"]"#),
     ("create_hmac", "return [c.createHmac('sha256', 'Jefe').update('what do ya want for nothing?').digest('hex'), c.createHmac('sha256', unhex('0b'.repeat(20))).update('Hi There').digest('base64'), c.createHmac('sha1', '').update('').digest('hex')];", r#"["5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843","sDRMYdjbOFNcqK/OrwvxK4gdwgDJgz2nJuk3bC4yz/c=","fbdb1d1b18aa6c08324b7d64b71fb76370690e1d"]"#),
     ("random_bytes", "const a = c.randomBytes(24); return [a instanceof Uint8Array, a.length, hex(a) !== hex(c.randomBytes(24)), c.randomBytes(0).length, c.randomBytes(1048576).length, ...[1048577, -1, 1.5, NaN, Infinity, '1', undefined].map((n) => thrown(() => c.randomBytes(n)))];", r#"[true,24,true,0,1048576,"RangeError","RangeError","RangeError","RangeError","RangeError","TypeError","TypeError"]"#),
     ("random_int", "const n = Array.from({ length: 200 }, () => c.randomInt(3)); const m = Array.from({ length: 200 }, () => c.randomInt(-5, -2)); return [[...new Set(n)].sort(), [...new Set(m)].sort(), c.randomInt(7, 8), c.randomInt(2 ** 48) < 2 ** 48, ...[[0], [5, 5], [1.5], ['3'], [0, 2 ** 48 + 1]].map((a) => thrown(() => c.randomInt(...a)))];", r#"[[0,1,2],[-3,-4,-5],7,true,"RangeError","RangeError","TypeError","TypeError","RangeError"]"#),

@@ -1,4 +1,4 @@
-//! Keys of ECDSA on the curves of NIST (FIPS 186-5), and of Ed25519 (RFC 8032).
+//! Keys for ECDSA on NIST curves (FIPS 186-5) and for Ed25519 (RFC 8032).
 
 use super::algorithm::{Curve, Fail, Hash};
 use super::der;
@@ -12,22 +12,22 @@ use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, ParsedPu
 const BAD: Fail = Fail::Data("not a key of this curve");
 const FAILED: Fail = Fail::Operation("signing failed");
 
-/// A public key of ECDSA.
+/// A public ECDSA key.
 pub(super) struct EcPublic {
     curve: Curve,
     key: ParsedPublicKey,
-    /// Uncompressed, as in SEC 1, 2.3.3.
+    /// The uncompressed form of SEC 1, 2.3.3.
     point: Box<[u8]>,
 }
 
-/// A private key of ECDSA.
+/// A private ECDSA key.
 pub(super) struct EcPrivate {
     curve: Curve,
     pair: EcdsaKeyPair,
 }
 
 impl EcPublic {
-    /// A point in either form of SEC 1, 2.3.3.
+    /// Parses a point in either form of SEC 1, 2.3.3.
     pub(super) fn from_raw(curve: Curve, bytes: &[u8]) -> Result<Self, Fail> {
         let size = curve.size();
         match bytes.first() {
@@ -97,12 +97,12 @@ impl EcPrivate {
 
     pub(super) fn generate(curve: Curve) -> Result<(EcPublic, Self), Fail> {
         let pair = EcdsaKeyPair::generate(curve.signing());
-        let pair = pair.map_err(|_| Fail::Operation("no key was made"))?;
+        let pair = pair.map_err(|_| Fail::Operation("key generation failed"))?;
         let public = EcPublic::from_raw(curve, pair.public_key().as_ref())?;
         Ok((public, Self { curve, pair }))
     }
 
-    /// r and s, each of the size of a coordinate (IEEE P1363).
+    /// Returns r and s, each with the size of a coordinate (IEEE P1363).
     pub(super) fn sign(&self, data: &[u8], hash: Hash) -> Result<Vec<u8>, Fail> {
         let signature = self.pair.sign_digest(&folded(self.curve, hash, data)?);
         Ok(signature.map_err(|_| FAILED)?.as_ref().to_vec())
@@ -118,9 +118,9 @@ impl EcPrivate {
     }
 }
 
-/// The digest as ECDSA reads it (FIPS 186-5, 6.4): its leftmost bits, as many as the order of the curve has, are
-/// a number. So a longer digest is cut and a shorter one is led by zeros to the length of the hash that aws-lc
-/// ties to the curve, which gives every pair of curve and hash the one path.
+/// The digest as ECDSA uses it (FIPS 186-5, 6.4): a number of as many leftmost bits as the order of the curve has.
+/// Longer digests are truncated, and shorter ones are padded with leading zeros, to the length of the hash that aws-lc
+/// requires for the curve. So every combination of curve and hash uses the same code.
 fn folded(curve: Curve, hash: Hash, data: &[u8]) -> Result<Digest, Fail> {
     let full = digest::digest(hash.digest(), data);
     let full = full.as_ref();
@@ -148,12 +148,12 @@ fn coordinates(curve: Curve, point: &[u8]) -> Result<Jwk, Fail> {
     Ok(Jwk::new("EC").with("x", x).with("y", y))
 }
 
-/// A public key of Ed25519.
+/// A public Ed25519 key.
 pub(super) struct EdPublic {
     key: ParsedPublicKey,
 }
 
-/// A private key of Ed25519.
+/// A private Ed25519 key.
 pub(super) struct EdPrivate {
     pair: Ed25519KeyPair,
 }
@@ -208,7 +208,8 @@ impl EdPrivate {
     }
 
     pub(super) fn generate() -> Result<(EdPublic, Self), Fail> {
-        let pair = Ed25519KeyPair::generate().map_err(|_| Fail::Operation("no key was made"))?;
+        let pair =
+            Ed25519KeyPair::generate().map_err(|_| Fail::Operation("key generation failed"))?;
         Ok((
             EdPublic::from_raw(pair.public_key().as_ref())?,
             Self { pair },

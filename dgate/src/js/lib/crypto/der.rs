@@ -1,5 +1,5 @@
-//! A reader of DER (X.690) for the outside of keys: what is inside is parsed by aws-lc. It is here since aws-lc
-//! takes several formats where the W3C text names one, and lets bytes follow.
+//! Parses the DER (X.690) containers of keys. aws-lc parses the content. This is necessary because aws-lc accepts
+//! several formats where the W3C standard requires one, and ignores trailing bytes.
 
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const INTEGER: u8 = 0x02;
@@ -14,12 +14,12 @@ pub(super) const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 
 /// id-Ed25519, RFC 8410.
 pub(super) const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 
-/// What is left to read.
+/// The remaining bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// The content of the next element if it has this tag.
+    /// The content of the next element, if it has this tag.
     pub(super) fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[found, first], rest) = self.0.split_first_chunk()?;
         let (len, rest) = match first {
@@ -36,29 +36,29 @@ impl<'a> Reader<'a> {
         (found == tag).then_some(content)
     }
 
-    /// The next element, a sequence.
+    /// The next element, which must be a sequence.
     pub(super) fn sequence(&mut self) -> Option<Self> {
         self.read(SEQUENCE).map(Reader)
     }
 
-    /// The next element, a number that is not negative, without leading zeros.
+    /// The next element, which must be a number that is not negative. Without leading zeros.
     pub(super) fn number(&mut self) -> Option<&'a [u8]> {
         self.read(INTEGER).map(trim)
     }
 
-    /// `Some` when nothing is left.
+    /// `Some` if no bytes are left.
     pub(super) fn end(self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
 }
 
-/// A big-endian number without the zeros in front.
+/// A big-endian number without leading zeros.
 pub(super) fn trim(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
 }
 
-/// The key of a `SubjectPublicKeyInfo` (RFC 5280) of this algorithm, and the reader of its parameters.
+/// The key in a `SubjectPublicKeyInfo` (RFC 5280) for this algorithm, and a reader for its parameters.
 pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(Reader<'a>, &'a [u8])> {
     let mut outer = Reader(bytes);
     let mut info = outer.sequence()?;
@@ -72,7 +72,7 @@ pub(super) fn spki<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<(Reader<'a>,
     Some((identifier, key))
 }
 
-/// The key of a `PrivateKeyInfo` (RFC 5208, RFC 5958) of this algorithm, after which nothing follows.
+/// The key in a `PrivateKeyInfo` (RFC 5208, RFC 5958) for this algorithm, if no bytes follow.
 pub(super) fn pkcs8<'a>(bytes: &'a [u8], algorithm: &[u8]) -> Option<&'a [u8]> {
     let mut outer = Reader(bytes);
     let mut info = outer.sequence()?;

@@ -1,4 +1,4 @@
-//! The hash of `dgate/crypto`: `createHash` and `createHmac` as in `node:crypto`.
+//! The hash objects of `dgate/crypto`: `createHash` and `createHmac` as in `node:crypto`.
 
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
@@ -8,7 +8,7 @@ use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
 use rquickjs::{Class, Ctx, Exception, IntoJs, JsLifetime, Result, Value};
 
-/// A hash that is being computed.
+/// An unfinished hash.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class(rename = "Hash")]
 pub(crate) struct Hasher {
@@ -24,7 +24,7 @@ enum State {
 
 impl Hasher {
     /// # Errors
-    /// When there is no such hash.
+    /// The hash is unknown.
     pub(super) fn plain<'js>(ctx: Ctx<'js>, name: Value<'js>) -> Result<Class<'js, Self>> {
         let hash = hash(&ctx, &name)?;
         let state = State::Plain(digest::Context::new(hash.digest()));
@@ -32,7 +32,7 @@ impl Hasher {
     }
 
     /// # Errors
-    /// When there is no such hash.
+    /// The hash is unknown.
     pub(super) fn keyed<'js>(
         ctx: Ctx<'js>,
         name: Value<'js>,
@@ -48,14 +48,14 @@ impl Hasher {
 
 #[rquickjs::methods]
 impl Hasher {
-    /// Adds bytes, or a text that is UTF-8 unless an encoding is given.
+    /// Adds bytes or text. Text is UTF-8 unless an encoding is given.
     pub(crate) fn update<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
         data: Value<'js>,
         encoding: Opt<Value<'js>>,
     ) -> Result<Class<'js, Self>> {
-        // Before the borrow, since reading a view can run JavaScript that comes back here.
+        // Before the borrow, because reading a view can run JavaScript that calls this object.
         let data = input(&ctx, &data, encoding.0.as_ref())?;
         let mut hasher = this.0.try_borrow_mut()?;
         match hasher.state.as_mut().ok_or_else(|| over(&ctx))? {
@@ -66,7 +66,7 @@ impl Hasher {
         Ok(this.0)
     }
 
-    /// The digest: a text in the encoding, or a `Uint8Array`. The hash is over then.
+    /// Returns the digest as text in the encoding, or as a `Uint8Array`. The hash is then finished.
     pub(crate) fn digest<'js>(
         &mut self,
         ctx: Ctx<'js>,
@@ -79,7 +79,7 @@ impl Hasher {
         }
     }
 
-    /// Another hash that has read the same.
+    /// A copy of the hash in its present state.
     pub(crate) fn copy<'js>(&self, ctx: Ctx<'js>) -> Result<Class<'js, Self>> {
         let state = self.state.clone().ok_or_else(|| over(&ctx))?;
         Class::instance(ctx, Self { state: Some(state) })
@@ -87,13 +87,13 @@ impl Hasher {
 }
 
 fn over(ctx: &Ctx<'_>) -> rquickjs::Error {
-    Exception::throw_message(ctx, "digest was called already")
+    Exception::throw_message(ctx, "digest was already called")
 }
 
 fn hash<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<Hash> {
     let name = text::string(ctx, name)?;
     Hash::from_name(&name).ok_or_else(|| {
-        let message = format!("unknown hash {name:.40}: there are sha1, sha256, sha384 and sha512");
+        let message = format!("unknown hash {name:.40}: use sha1, sha256, sha384 or sha512");
         Exception::throw_type(ctx, &message)
     })
 }
@@ -104,7 +104,7 @@ fn encoding<'js>(ctx: &Ctx<'js>, name: Option<&Value<'js>>) -> Result<Option<Enc
     };
     let name = text::string(ctx, name)?;
     let encoding = Encoding::from_name(&name).ok_or_else(|| {
-        let known = "there are hex, base64, base64url, utf8 and latin1";
+        let known = "use hex, base64, base64url, utf8 or latin1";
         Exception::throw_type(ctx, &format!("unknown encoding {name:.40}: {known}"))
     });
     encoding.map(Some)
@@ -114,7 +114,9 @@ fn input<'js>(ctx: &Ctx<'js>, data: &Value<'js>, encoding: Option<&Value<'js>>) 
     if data.is_string() {
         let encoding = self::encoding(ctx, encoding)?.unwrap_or(Encoding::Utf8);
         let bytes = encoding.decode(text::string(ctx, data)?);
-        return bytes.ok_or_else(|| Exception::throw_type(ctx, "the text is not in its encoding"));
+        return bytes.ok_or_else(|| {
+            Exception::throw_type(ctx, "the text is not valid in the given encoding")
+        });
     }
     raw::copy_bytes(data).ok_or_else(|| {
         Exception::throw_type(ctx, "a string, an ArrayBuffer or a view of one is expected")

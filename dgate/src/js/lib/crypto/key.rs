@@ -1,4 +1,4 @@
-//! A key as `crypto.subtle` knows it: how it comes in, goes out and is made. Nothing here knows JavaScript.
+//! Keys of `crypto.subtle`: import, export and generation. This module does not depend on JavaScript.
 
 use super::algorithm::{Curve, Fail, Hash};
 use super::curves::{EcPrivate, EcPublic, EdPrivate, EdPublic};
@@ -6,16 +6,16 @@ use super::rsa::{self, Padding};
 use super::secret::{Aes, Hmac, Secret};
 use super::text;
 
-/// Bytes of the longest key pair that is parsed: RSA of 8192 bits has 4700.
+/// Maximum size of an encoded key pair in bytes. RSA with 8192 bits needs 4700.
 const MAX_PAIR: usize = 16 * 1024;
-/// Bytes of the longest key that is bytes.
+/// Maximum size of a secret key in bytes.
 const MAX_SECRET: usize = 1024 * 1024;
 
-/// A key, parsed once.
+/// A parsed key.
 pub(super) enum Key {
     Hmac(Box<Hmac>),
     Aes(Aes),
-    /// The input of HKDF and PBKDF2.
+    /// The input for HKDF and PBKDF2.
     Base(Secret),
     RsaPublic(rsa::Public),
     RsaPrivate(rsa::Private),
@@ -25,7 +25,7 @@ pub(super) enum Key {
     EdPrivate(EdPrivate),
 }
 
-/// An algorithm with what its keys are bound to.
+/// An algorithm with the parameters that belong to its keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Algorithm {
     Hmac(Hash),
@@ -37,7 +37,7 @@ pub(super) enum Algorithm {
 }
 
 impl Algorithm {
-    /// By its name and its parameter: the index of a hash or of a curve.
+    /// Finds an algorithm by its name and its parameter, which is the index of a hash or curve.
     pub(super) fn new(name: &str, parameter: u32) -> Result<Self, Fail> {
         let hash = || Hash::from_index(parameter);
         Ok(match name {
@@ -59,7 +59,7 @@ impl Algorithm {
     }
 }
 
-/// Key data in one of the formats of the W3C text.
+/// Key data in a format of the W3C standard.
 pub(super) enum Data {
     Raw(Vec<u8>),
     Spki(Vec<u8>),
@@ -68,7 +68,7 @@ pub(super) enum Data {
 }
 
 impl Data {
-    /// `None` when there is no such format of bytes.
+    /// `None` if the format is unknown or not binary.
     pub(super) fn new(format: &str, bytes: Vec<u8>) -> Option<Self> {
         match format {
             "raw" => Some(Self::Raw(bytes)),
@@ -110,7 +110,7 @@ impl Key {
         })
     }
 
-    /// A private or a public key.
+    /// Imports a private or a public key.
     fn import_half(algorithm: Algorithm, data: &Data) -> Result<Self, Fail> {
         Ok(match (algorithm, data) {
             (Algorithm::Rsa(usage), Data::Spki(bytes)) => {
@@ -153,7 +153,7 @@ impl Key {
         })
     }
 
-    /// A new key, or a public and a private one. `bits` is the length of a secret or of an RSA modulus.
+    /// Generates a secret key, or a public and a private key. `bits` is the length of the secret or of the RSA modulus.
     pub(super) fn generate(algorithm: Algorithm, bits: u32) -> Result<(Self, Option<Self>), Fail> {
         let bytes = bits as usize / 8;
         Ok(match algorithm {
@@ -164,7 +164,9 @@ impl Key {
                 return Err(Fail::Operation("the key is longer than 1 MiB"));
             }
             Algorithm::Base => {
-                return Err(Fail::NotSupported("keys of this algorithm are not made"));
+                return Err(Fail::NotSupported(
+                    "keys of this algorithm cannot be generated",
+                ));
             }
             Algorithm::Rsa(usage) => {
                 let (public, private) = rsa::Private::generate(usage, bits)?;
@@ -181,7 +183,7 @@ impl Key {
         })
     }
 
-    /// The key as bytes; `None` when it does not have this format.
+    /// The encoded key. `None` if the key does not support the format.
     pub(super) fn export(&self, format: &str) -> Result<Option<Vec<u8>>, Fail> {
         Ok(Some(match (self, format) {
             (Self::Hmac(key), "raw") => key.secret.bytes().to_vec(),
@@ -221,7 +223,7 @@ impl Key {
         }
     }
 
-    /// The length of a secret or of an RSA modulus in bits; else 0.
+    /// The length of the secret or of the RSA modulus in bits. 0 for other keys.
     pub(super) fn bits(&self) -> usize {
         let modulus = |n: &[u8]| {
             n.first()
@@ -236,7 +238,7 @@ impl Key {
         }
     }
 
-    /// The public exponent of an RSA key; else nothing.
+    /// The public exponent of an RSA key. Empty for other keys.
     pub(super) fn exponent(&self) -> &[u8] {
         match self {
             Self::RsaPublic(key) => key.numbers().1,
@@ -245,30 +247,30 @@ impl Key {
         }
     }
 
-    /// A signature. `option` is the index of the hash for ECDSA, the length of the salt for RSA-PSS.
+    /// Creates a signature. `option` is the index of the hash for ECDSA, and the salt length for RSA-PSS.
     pub(super) fn sign(&self, data: &[u8], option: u32) -> Result<Vec<u8>, Fail> {
         match self {
             Self::Hmac(key) => Ok(key.sign(data)),
             Self::RsaPrivate(key) => key.sign(data, option),
             Self::EcPrivate(key) => key.sign(data, Hash::from_index(option)?),
             Self::EdPrivate(key) => key.sign(data),
-            _ => Err(Fail::Operation("this key does not sign")),
+            _ => Err(Fail::Operation("this key cannot sign")),
         }
     }
 
-    /// Whether the signature is one of the data. `option` is that of [`sign`](Self::sign).
+    /// Whether the signature is valid for the data. `option` is the same as for [`sign`](Self::sign).
     pub(super) fn verify(&self, signature: &[u8], data: &[u8], option: u32) -> Result<bool, Fail> {
         match self {
             Self::Hmac(key) => Ok(key.verify(signature, data)),
             Self::RsaPublic(key) => key.verify(signature, data, option),
             Self::EcPublic(key) => Ok(key.verify(signature, data, Hash::from_index(option)?)),
             Self::EdPublic(key) => Ok(key.verify(signature, data)),
-            _ => Err(Fail::Operation("this key does not verify")),
+            _ => Err(Fail::Operation("this key cannot verify")),
         }
     }
 }
 
-/// The members of a JSON Web Key (RFC 7517) that hold the key, as they are written.
+/// The members of a JSON Web Key (RFC 7517) that contain the key, in their order.
 pub(super) struct Jwk(Vec<(&'static str, String)>);
 
 impl Jwk {

@@ -1,4 +1,4 @@
-//! Keys of RSASSA-PKCS1-v1_5 and RSA-PSS (RFC 8017), of 2048 to 8192 bits.
+//! Keys for RSASSA-PKCS1-v1_5 and RSA-PSS (RFC 8017) with 2048 to 8192 bits.
 
 use super::algorithm::{Fail, Hash};
 use super::der::{self, Reader};
@@ -11,7 +11,7 @@ use aws_lc_rs::signature::{
     RsaPublicKeyComponents,
 };
 
-/// Bytes of the longest number that is looked at: checking a key multiplies.
+/// Maximum size of a number in bytes. Checking a key multiplies its numbers.
 const MAX_NUMBER: usize = 8192 / 8;
 
 const BAD: Fail = Fail::Data("not an RSA key of 2048 to 8192 bits");
@@ -22,7 +22,7 @@ pub(super) enum Padding {
     Pss,
 }
 
-/// What a key is used for, fixed at its import.
+/// The use of a key, fixed at its import.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Use {
     pub(super) padding: Padding,
@@ -65,7 +65,7 @@ impl Public {
     pub(super) fn from_jwk(usage: Use, jwk: &Jwk) -> Result<Self, Fail> {
         let (n, e) = (number(jwk, "n")?, number(jwk, "e")?);
         let parameters = verifying(usage, usage.hash.len() as u32)?;
-        // Made once to have it as DER, which is checked where it is parsed.
+        // Encoded to DER, because the DER parser validates the key.
         let key = RsaPublicKeyComponents { n, e }.to_parsed_public_key(parameters);
         let key: PublicKeyX509Der = key.map_err(|_| BAD)?.as_der().map_err(|_| BAD)?;
         Self::from_spki(usage, key.as_ref())
@@ -82,7 +82,7 @@ impl Public {
     }
 
     /// # Errors
-    /// When the length of the salt is not among those there are.
+    /// The salt length is not supported.
     pub(super) fn verify(&self, signature: &[u8], data: &[u8], salt: u32) -> Result<bool, Fail> {
         if self.usage.padding == Padding::Pkcs1 || salt as usize == self.usage.hash.len() {
             return Ok(self.key.verify_sig(data, signature).is_ok());
@@ -112,7 +112,9 @@ impl Private {
     pub(super) fn from_jwk(usage: Use, jwk: &Jwk) -> Result<Self, Fail> {
         signing(usage, usage.hash.len() as u32)?;
         if jwk.has("oth") {
-            return Err(Fail::NotSupported("RSA keys of more than two primes"));
+            return Err(Fail::NotSupported(
+                "RSA keys with more than two primes are not supported",
+            ));
         }
         let pair = RsaKeyPair::from_components(&KeyPairComponents {
             public_key: RsaPublicKeyComponents {
@@ -132,7 +134,7 @@ impl Private {
         })
     }
 
-    /// A new pair with the exponent 65537.
+    /// Generates a key pair with the exponent 65537.
     pub(super) fn generate(usage: Use, bits: u32) -> Result<(Public, Self), Fail> {
         signing(usage, usage.hash.len() as u32)?;
         let size = match bits {
@@ -141,11 +143,12 @@ impl Private {
             4096 => KeySize::Rsa4096,
             _ => {
                 return Err(Fail::NotSupported(
-                    "RSA keys are made of 2048, 3072 or 4096 bits",
+                    "new RSA keys must have 2048, 3072 or 4096 bits",
                 ));
             }
         };
-        let pair = RsaKeyPair::generate(size).map_err(|_| Fail::Operation("no key was made"))?;
+        let pair =
+            RsaKeyPair::generate(size).map_err(|_| Fail::Operation("key generation failed"))?;
         Ok((Public::of(usage, &pair)?, Self { usage, pair }))
     }
 
@@ -205,7 +208,7 @@ fn number(jwk: &Jwk, name: &'static str) -> Result<Vec<u8>, Fail> {
     Ok(number.to_vec())
 }
 
-/// The lengths of a salt that there are: none, and those of the hashes, of which one is the usual.
+/// The supported salt lengths: 0 and the lengths of the hashes. Usually, it is the length of the hash in use.
 macro_rules! salted {
     ($base:ident, $salt:expr) => {
         match $salt {
@@ -229,9 +232,10 @@ macro_rules! salted {
     };
 }
 
-const SALT: Fail = Fail::NotSupported("saltLength is 0, 20, 32, 48 or 64");
-const SHA1: Fail =
-    Fail::NotSupported("no RSA signatures are made with SHA-1, and no RSA-PSS verified");
+const SALT: Fail = Fail::NotSupported("saltLength must be 0, 20, 32, 48 or 64");
+const SHA1: Fail = Fail::NotSupported(
+    "SHA-1 is not supported for RSA signatures, except to verify RSASSA-PKCS1-v1_5",
+);
 
 fn verifying(usage: Use, salt: u32) -> Result<&'static RsaParameters, Fail> {
     match (usage.padding, usage.hash) {

@@ -1,14 +1,15 @@
-//! Keys that are bytes: HMAC, AES-GCM, and the input of HKDF and PBKDF2.
+//! Secret keys: HMAC, AES-GCM, and the input for HKDF and PBKDF2.
 
 use super::algorithm::{Fail, Hash};
 use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac, pbkdf2};
 use std::num::NonZeroU32;
 
-/// Hash computations of one PBKDF2: about a quarter of a second. Nothing can interrupt it.
+/// Maximum number of hash computations per PBKDF2 call. They take about a quarter of a second and cannot be
+/// interrupted.
 const MAX_ITERATIONS: u64 = 600_000;
 
-/// Bytes that are overwritten when they are dropped.
+/// Bytes that are overwritten when dropped.
 pub(super) struct Secret(Box<[u8]>);
 
 impl Secret {
@@ -38,7 +39,7 @@ impl Drop for Secret {
     }
 }
 
-/// A key of HMAC, with its hash.
+/// An HMAC key with its hash.
 pub(super) struct Hmac {
     prepared: hmac::Key,
     pub(super) secret: Secret,
@@ -47,7 +48,7 @@ pub(super) struct Hmac {
 impl Hmac {
     pub(super) fn new(hash: Hash, secret: Secret) -> Result<Self, Fail> {
         if secret.bytes().is_empty() {
-            return Err(Fail::Data("an HMAC key has at least one byte"));
+            return Err(Fail::Data("an HMAC key must have at least one byte"));
         }
         let prepared = hmac::Key::new(hash.hmac(), secret.bytes());
         Ok(Self { prepared, secret })
@@ -57,13 +58,13 @@ impl Hmac {
         hmac::sign(&self.prepared, data).as_ref().to_vec()
     }
 
-    /// In constant time.
+    /// Compares in constant time.
     pub(super) fn verify(&self, signature: &[u8], data: &[u8]) -> bool {
         hmac::verify(&self.prepared, data, signature).is_ok()
     }
 }
 
-/// A key of AES-GCM with a tag of 128 bits.
+/// An AES-GCM key for tags of 128 bits.
 pub(super) struct Aes {
     prepared: LessSafeKey,
     pub(super) secret: Secret,
@@ -75,7 +76,7 @@ impl Aes {
             128 => &AES_128_GCM,
             192 => &AES_192_GCM,
             256 => &AES_256_GCM,
-            _ => return Err(Fail::Data("an AES key has 128, 192 or 256 bits")),
+            _ => return Err(Fail::Data("an AES key must have 128, 192 or 256 bits")),
         };
         let prepared = UnboundKey::new(algorithm, secret.bytes());
         let prepared = prepared.map_err(|_| Fail::Data("not an AES key"))?;
@@ -85,7 +86,7 @@ impl Aes {
         })
     }
 
-    /// The text encrypted, and the tag after it.
+    /// Returns the encrypted text, followed by the tag.
     pub(super) fn seal(&self, iv: &[u8], aad: &[u8], mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
         let sealed = self
             .prepared
@@ -108,7 +109,7 @@ impl Aes {
 
 fn nonce(iv: &[u8]) -> Result<Nonce, Fail> {
     let nonce = Nonce::try_assume_unique_for_key(iv);
-    nonce.map_err(|_| Fail::NotSupported("AES-GCM takes an iv of 12 bytes"))
+    nonce.map_err(|_| Fail::NotSupported("the iv for AES-GCM must have 12 bytes"))
 }
 
 /// HKDF (RFC 5869).
@@ -125,7 +126,8 @@ pub(super) fn hkdf(
             self.0
         }
     }
-    let fail = |_| Fail::Operation("HKDF gives at most 255 times the length of the hash");
+    let fail =
+        |_| Fail::Operation("the output of HKDF is limited to 255 times the length of the hash");
     let extracted = hkdf::Salt::new(hash.hkdf(), salt).extract(secret.bytes());
     let info = [info];
     let expanded = extracted.expand(&info, Len(len)).map_err(fail)?;
@@ -143,7 +145,7 @@ pub(super) fn pbkdf2(
     len: usize,
 ) -> Result<Secret, Fail> {
     let Some(count) = NonZeroU32::new(iterations) else {
-        return Err(Fail::Operation("PBKDF2 takes at least one iteration"));
+        return Err(Fail::Operation("PBKDF2 needs at least one iteration"));
     };
     let blocks = len.div_ceil(hash.len()) as u64;
     if blocks.saturating_mul(iterations.into()) > MAX_ITERATIONS {

@@ -1,4 +1,4 @@
-//! The cases of `cases.rs` in an engine with nothing else in it, and bytes at random at every way in.
+//! Runs the cases of `cases.rs` in an otherwise empty engine, and passes random bytes to every function.
 
 use super::algorithm::{Curve, Fail, Hash};
 use super::cases::{CASES, PRELUDE, vectors};
@@ -16,7 +16,8 @@ const MODULES: [(&str, &str); 3] = [
     ("dgate/crypto", include_str!("../dgate_crypto.js")),
 ];
 
-/// Runs the source of a module that imports `dgate/crypto` as `c`, and gives what it puts at `globalThis.out`.
+/// Runs the source of a module that imports `dgate/crypto` as `c`, and returns the value that it stores in
+/// `globalThis.out`.
 fn run(source: &str) -> String {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
@@ -77,9 +78,9 @@ fn cases() {
     assert!(failed.is_empty(), "\n{}", failed.join("\n"));
 }
 
-/// Every algorithm in every format, with bytes at random, with good keys that were changed, and with parts of them.
+/// Every algorithm in every format, with random bytes, with modified valid keys, and with parts of them.
 #[test]
-fn keys_of_random_bytes_do_no_harm() {
+fn rejects_random_and_modified_keys() {
     let usages = Hash::ALL.into_iter().flat_map(|hash| {
         [Padding::Pkcs1, Padding::Pss].map(|padding| Algorithm::Rsa(Use { padding, hash }))
     });
@@ -159,9 +160,9 @@ fn keys_of_random_bytes_do_no_harm() {
     assert!(good > 100 && bad > 1000, "{good} {bad}");
 }
 
-/// Whatever values the native functions are called with, they answer or throw.
+/// The native functions return or throw for any argument.
 #[test]
-fn native_functions_take_anything() {
+fn native_functions_accept_any_arguments() {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
     context.with(|ctx| {

@@ -1,9 +1,9 @@
-//! Bytes as text and back: hex, base64 and base64url (RFC 4648), latin1 and UTF-8.
+//! Encodes and decodes bytes as text: hex, base64 and base64url (RFC 4648), latin1 and UTF-8.
 
 use crate::js::bridge;
 use rquickjs::{Ctx, Exception, Result, Value};
 
-/// An encoding by its name in `node:crypto`.
+/// An encoding with its name in `node:crypto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     Utf8,
@@ -41,8 +41,8 @@ impl Encoding {
         }
     }
 
-    /// The bytes a text stands for; `None` when it is not in this encoding. Base64 may be of either alphabet,
-    /// without padding, and in lines.
+    /// Decodes a text. `None` if it is not valid in this encoding. Base64 accepts both alphabets, missing padding and
+    /// line breaks.
     pub(super) fn decode(self, text: String) -> Option<Vec<u8>> {
         match self {
             Self::Utf8 => Some(text.into_bytes()),
@@ -98,7 +98,7 @@ pub(super) fn base64url(bytes: &[u8]) -> String {
     base64(bytes, URL, false)
 }
 
-/// The bytes of a member of a JWK.
+/// Decodes a member of a JWK.
 pub(super) fn unbase64url(text: &str) -> Option<Vec<u8>> {
     unbase64(text.as_bytes(), false)
 }
@@ -134,7 +134,7 @@ fn unbase64(text: &[u8], lenient: bool) -> Option<Vec<u8>> {
 /// The text of a value that must be a string.
 ///
 /// # Errors
-/// When the value is no string.
+/// The value is not a string.
 pub(super) fn string<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<String> {
     let Some(string) = value.as_string() else {
         return Err(Exception::throw_type(ctx, "a string is expected"));
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_is_that_of_rfc_4648() {
+    fn encodes_base64_as_in_rfc_4648() {
         let vectors = [
             "", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "Zm9vYmE=", "Zm9vYmFy",
         ];
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn hex_takes_both_cases_and_whole_bytes() {
+    fn decodes_hex_in_both_cases_and_whole_bytes() {
         assert_eq!(
             Encoding::Hex.decode("00fFA0".into()).unwrap(),
             [0, 0xff, 0xa0]

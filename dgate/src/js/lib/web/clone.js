@@ -5,7 +5,7 @@ const objectProto = Object.prototype;
 const getter = (proto, name) => Object.getOwnPropertyDescriptor(proto, name).get;
 const arrayName = getter(getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag);
 const ERRORS = { Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
-// What a brand has that nothing else has: reading it throws for all others.
+// Functions that throw for all values except those of their own class.
 const BRANDS = [
   [Date, Date.prototype.getTime], [RegExp, getter(RegExp.prototype, "source")],
   [Map, getter(Map.prototype, "size")], [Set, getter(Set.prototype, "size")],
@@ -140,9 +140,9 @@ export function structuredClone(value, options = undefined) {
   const transfer = options?.transfer === undefined ? [] : [...options.transfer], memory = new Map();
   if (new Set(transfer).size !== transfer.length) refuse("an object that is listed twice in transfer");
   for (const buffer of transfer) {
-    if (!(buffer instanceof ArrayBuffer) || buffer.detached) refuse("an object in transfer that is no attached ArrayBuffer");
+    if (!(buffer instanceof ArrayBuffer) || buffer.detached) refuse("an object in transfer that is not an attached ArrayBuffer");
   }
-  // The clones of transferred buffers stand in until nothing can fail any more.
+  // Copies replace the transferred buffers until the operation can no longer fail.
   const moved = new Map(transfer.map((buffer) => [buffer, buffer.resizable ? new ArrayBuffer(buffer.byteLength, { maxByteLength: buffer.maxByteLength }) : new ArrayBuffer(buffer.byteLength)]));
   for (const [buffer, stand] of moved) memory.set(buffer, stand);
   const copy = clone(value, memory);

@@ -14,7 +14,7 @@ const byteLength = getter(ArrayBuffer.prototype, "byteLength");
 const { entries: mapEntries } = Map.prototype, { values: setValues } = Set.prototype;
 const shapes = new WeakMap();
 
-// Tells `inspect` what to show for instances of a class of the gateway's own: `show` gives the fields, or a string.
+// Tells `inspect` how to show instances of a built-in class: `show` returns the fields or a string.
 export function inspectable(constructor, show) {
   shapes.set(constructor.prototype, show);
 }
@@ -222,7 +222,7 @@ class Printer {
     return lines;
   }
 
-  // `prefix` is all there is to see when no line and no property follows, unless `always`.
+  // Without lines and properties, only `prefix` is shown, unless `always` is set.
   braces(prefix, lines, value, [open, close] = "{}", hidden = null, always = false) {
     const listed = lines.length;
     for (const key of Reflect.ownKeys(value)) {

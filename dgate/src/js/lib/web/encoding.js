@@ -14,7 +14,7 @@ export class TextEncoder {
     need(arguments, 2, "encodeInto");
     const text = `${source}`;
     if (!(destination instanceof Uint8Array)) throw new TypeError("the destination of encodeInto is not a Uint8Array");
-    // A code unit takes a byte at least; one more keeps a surrogate pair at the end whole.
+    // Each code unit needs at least one byte. One more keeps a surrogate pair at the end together.
     const [read, bytes] = utf8EncodeInto(text.slice(0, destination.length + 1).toWellFormed(), destination.length);
     destination.set(bytes);
     return { read, written: bytes.length };
@@ -31,7 +31,7 @@ export class TextDecoder {
     label = `${label}`;
     const { fatal, ignoreBOM } = dictionary(options, "TextDecoder options");
     this.#encoding = label === "utf-8" ? label : encodingName(label.toWellFormed());
-    if (this.#encoding === undefined) throw new RangeError(`${label} is no encoding label`);
+    if (this.#encoding === undefined) throw new RangeError(`unknown encoding: ${label}`);
     this.#fatal = Boolean(fatal);
     this.#ignoreBOM = Boolean(ignoreBOM);
   }

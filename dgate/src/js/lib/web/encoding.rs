@@ -1,6 +1,6 @@
-//! `TextEncoder` and `TextDecoder`: the natives below `encoding.js`, over `encoding_rs`.
+//! Native functions of `encoding.js` for `TextEncoder` and `TextDecoder`, based on `encoding_rs`.
 //!
-//! `encoding.js` makes strings well-formed before they come here, since the engine's UTF-8 of a lone surrogate is none.
+//! `encoding.js` makes strings well-formed first, because the engine encodes lone surrogates to invalid UTF-8.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -9,7 +9,7 @@ use rquickjs::{Array, Class, Ctx, Function, JsLifetime, Object, Result, TypedArr
 
 use crate::js::raw;
 
-/// Puts `utf8Encode`, `utf8EncodeInto`, `encodingName`, `decodeAll` and `decoder` on `native`.
+/// Installs `utf8Encode`, `utf8EncodeInto`, `encodingName`, `decodeAll` and `decoder` on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("utf8Encode", Function::new(ctx.clone(), encode)?)?;
     native.set("utf8EncodeInto", Function::new(ctx.clone(), encode_into)?)?;
@@ -23,7 +23,7 @@ fn encode<'js>(ctx: Ctx<'js>, text: String) -> Result<TypedArray<'js, u8>> {
     raw::bytes_array(&ctx, text.as_bytes())
 }
 
-/// `[UTF-16 units read, bytes]` of the longest prefix of whole characters that fits in `room` bytes.
+/// Returns `[UTF-16 units read, bytes]` for the longest prefix of whole characters that fits into `room` bytes.
 fn encode_into<'js>(ctx: Ctx<'js>, mut text: String, room: usize) -> Result<Array<'js>> {
     text.truncate(text.floor_char_boundary(room));
     let result = Array::new(ctx.clone())?;
@@ -32,7 +32,7 @@ fn encode_into<'js>(ctx: Ctx<'js>, mut text: String, room: usize) -> Result<Arra
     Ok(result)
 }
 
-/// The name of the encoding with this label, as the `encoding` attribute has it.
+/// The name of the encoding for a label, as in the `encoding` attribute.
 fn encoding_name(label: String) -> Option<String> {
     let encoding = Encoding::for_label_no_replacement(label.as_bytes())?;
     Some(encoding.name().to_ascii_lowercase())
@@ -42,7 +42,7 @@ fn encoding(name: &str) -> &'static Encoding {
     Encoding::for_label_no_replacement(name.as_bytes()).unwrap_or(UTF_8)
 }
 
-/// The text of `bytes`, or nothing if they are malformed and that is fatal.
+/// Decodes `bytes`. Returns nothing if they are malformed and `fatal` is set.
 fn decode_all<'js>(
     ctx: Ctx<'js>,
     name: String,
@@ -71,7 +71,7 @@ fn decode_all<'js>(
         .transpose()
 }
 
-/// A decoder that keeps the bytes of a character that is not whole yet, for `{ stream: true }`.
+/// Creates a decoder that keeps the bytes of an incomplete character, for `{ stream: true }`.
 fn decoder(
     ctx: Ctx<'_>,
     name: String,
@@ -93,7 +93,7 @@ fn decoder(
     )
 }
 
-/// The state of a `TextDecoder` between two pieces; JavaScript sees it only behind a private field.
+/// The state of a `TextDecoder` between two chunks. It is in a private field, so modules cannot access it.
 #[derive(Trace, JsLifetime)]
 #[rquickjs::class]
 pub(crate) struct StreamDecoder {
@@ -104,7 +104,7 @@ pub(crate) struct StreamDecoder {
 
 #[rquickjs::methods]
 impl StreamDecoder {
-    /// The text of the next piece, or nothing if it is malformed and that is fatal.
+    /// Decodes the next chunk. Returns nothing if it is malformed and `fatal` is set.
     fn decode(&self, bytes: TypedArray<'_, u8>, last: bool) -> Option<String> {
         let bytes = raw::copy_bytes(bytes.as_value()).unwrap_or_default();
         let mut decoder = self.inner.lock().unwrap_or_else(PoisonError::into_inner);

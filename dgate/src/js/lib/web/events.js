@@ -105,7 +105,7 @@ export class EventTarget {
     addListener = (target, type, callback, capture, once, passive) => {
       const map = (target.#listeners ??= new Map()), list = map.get(type) ?? [];
       if (list.some((l) => l.callback === callback && l.capture === capture)) return;
-      // A new array at each change: dispatch goes on over the one it began with.
+      // Each change creates a new array, so that a running dispatch continues with the old one.
       map.set(type, [...list, { callback, capture, once, passive, removed: false }]);
       listenersChanged(target, type);
     };
@@ -199,7 +199,7 @@ export class AbortSignal extends EventTarget {
 
   static {
     isSignal = (value) => isObject(value) && #aborted in value;
-    // Calls `step` on abort, before the listeners; returns what takes it back.
+    // Calls `step` on abort, before the listeners. Returns a function that cancels this.
     onAbort = (signal, step) => {
       if (signal.#aborted) return () => {};
       (signal.#steps ??= new Set()).add(step);
@@ -242,7 +242,7 @@ export class AbortSignal extends EventTarget {
     this.#sources = null;
     this.#kept = null;
   }
-  // Sources hold their dependents weakly, and strongly only while somebody listens to them.
+  // Sources hold their dependents weakly, and strongly only while those have listeners.
   #keep() {
     if (this.#sources === null || this.#aborted) return;
     const wanted = hasListeners(this, "abort") || (this.#steps !== null && this.#steps.size > 0);
@@ -256,7 +256,7 @@ export class AbortSignal extends EventTarget {
     this.#sources.add(source);
     const refs = (source.#dependents ??= []);
     refs.push(new WeakRef(this));
-    // Each time the list has doubled, those that are gone go.
+    // Removes collected references each time the list has doubled.
     if (refs.length >= 16 && (refs.length & (refs.length - 1)) === 0) source.#dependents = refs.filter((ref) => ref.deref() !== undefined);
   }
 

@@ -35,7 +35,7 @@ export function define(...classes) {
 const loaded = { __proto__: null };
 export const load = (module) => (loaded[module] ??= native.load(module));
 
-// Globals of a module that is loaded when the first of them is asked for: most slots need none, and hold none.
+// Defines globals whose module is loaded on first access, because most slots do not need them.
 export function later(module, names, enumerable) {
   for (const name of names) {
     defineProperty(globalThis, name, {

@@ -1,8 +1,9 @@
-//! The web-standard globals that need no I/O: the modules below `dgate:web` and their natives.
+//! The web globals that need no I/O: the modules below `dgate:web` and their native functions.
 //!
-//! [`MODULES`] is what the engine compiles once and loads in each slot; importing `dgate:web` defines the globals.
-//! They find at load: `native.load(name)`, which loads one of them and gives its exports, `native.log(level, text)`,
-//! `native.mapStack(text)` if errors shall show mapped positions, and `native.timeout(ms)`, a promise.
+//! The engine compiles [`MODULES`] once and loads them in each slot. Importing `dgate:web` defines the globals. The
+//! modules expect these functions: `native.load(name)` loads a module and returns its exports,
+//! `native.log(level, text)` writes to the log, `native.mapStack(text)` is optional and maps positions in errors, and
+//! `native.timeout(ms)` returns a promise.
 
 mod encoding;
 #[cfg(test)]
@@ -11,8 +12,8 @@ mod url;
 
 use rquickjs::{Array, Ctx, Function, Object, Result, Value, promise::PromiseState};
 
-/// Name and source of each module, imported ones first.
-pub(crate) const MODULES: [(&str, &str); 11] = [
+/// Name and source of each module. A module follows those that it imports.
+pub(crate) const MODULES: [(&str, &str); 12] = [
     ("dgate:idl", include_str!("idl.js")),
     ("dgate:console", include_str!("console.js")),
     ("dgate:url", include_str!("url.js")),
@@ -23,17 +24,19 @@ pub(crate) const MODULES: [(&str, &str); 11] = [
     ("dgate:writable", include_str!("writable.js")),
     ("dgate:streams", include_str!("streams.js")),
     ("dgate:transform", include_str!("transform.js")),
+    ("dgate:finalization", include_str!("finalization.js")),
     ("dgate:web", include_str!("web.js")),
 ];
 
-/// Puts the natives of URL, encoding and console on `native`.
+/// Installs the native functions for URLs, encodings and the console on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     url::install(ctx, native)?;
     encoding::install(ctx, native)?;
     native.set("peek", Function::new(ctx.clone(), peek)?)
 }
 
-/// What JavaScript can't see of a value: `["proxy", target]`, `[state, result]` of a promise, else nothing.
+/// Returns the internal state of a value: `["proxy", target]` for a proxy, `[state, result]` for a promise, otherwise
+/// nothing.
 fn peek<'js>(ctx: Ctx<'js>, value: Value<'js>) -> Result<Option<Array<'js>>> {
     let (kind, inner) = if let Some(proxy) = value.as_proxy() {
         ("proxy", proxy.target().ok().map(Object::into_value))

@@ -23,7 +23,7 @@ export class Deferred {
     this.pending = false;
     this.refuse(error);
   }
-  // This one if it is pending, else a new one, rejected; nobody has to handle it.
+  // Rejects this promise if it is pending, otherwise returns a new rejected one. It counts as handled.
   rejected(error) {
     const one = this.pending ? this : new Deferred();
     handled(one.promise);
@@ -32,7 +32,7 @@ export class Deferred {
   }
 }
 
-// What a callback of the user's gives, as a promise.
+// Calls a callback of the user and returns its result as a promise.
 export function attempt(callback, self, args) {
   try {
     return Promise.resolve(callback.apply(self, args));

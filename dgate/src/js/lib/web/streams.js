@@ -8,7 +8,7 @@ const noop = () => {};
 
 let makeController, stateOf, makeReader, makeByobReader;
 
-// A stream's state: `source` is {pull, cancel}, both give promises; `bytes` says that it is a byte stream.
+// The state of a stream. `source` is {pull, cancel}, which both return promises; `bytes` marks a byte stream.
 function create(self, source, size, mark, bytes = false) {
   return {
     self, source, size, mark, bytes, state: "readable", error: undefined, reader: null, disturbed: false, queue: new Queue(),
@@ -117,7 +117,7 @@ export function cancel(s, reason) {
   return source.cancel(reason).then(noop);
 }
 
-// A reader's state, which pipes, tees and the gateway use without the object.
+// The state of a reader. Pipes, tees and the gateway use it without the reader object.
 export function acquire(s) {
   if (s.reader !== null) throw new TypeError("the stream is locked to a reader");
   const reader = { s, requests: [], closed: new Deferred() };
@@ -137,7 +137,7 @@ export function release(reader) {
   for (const request of requests) request.error(error);
 }
 
-// `request` is {chunk, close, error}, of which one is called, once.
+// `request` is {chunk, close, error}. Exactly one of them is called, once.
 export function read(reader, request) {
   const { s } = reader, { queue } = s;
   s.disturbed = true;
@@ -220,7 +220,7 @@ function tee(s) {
     reading = true;
     read(reader, {
       chunk(chunk) {
-        // In a microtask, so that an error of the stream comes before what was read with it.
+        // In a microtask, so that an error of the stream arrives before the data that was read with it.
         queueMicrotask(() => {
           again = false;
           const second = s.bytes && !canceled[0] && !canceled[1] ? copyOf(chunk) : chunk;
@@ -270,7 +270,7 @@ function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
     if (failed) result.reject(error);
     else result.resolve();
   };
-  // The writes under way come first, also those that are added meanwhile.
+  // Waits for all writes in progress, including those that are added in the meantime.
   const written = async () => {
     for (let last; last !== lastWrite;) {
       last = lastWrite;
@@ -399,9 +399,9 @@ export class ReadableStream {
     else if (!isObject(source)) throw new TypeError("the source is not an object");
     const [onStart, onPull, onCancel] = ["start", "pull", "cancel"].map((name) => method(source, name, "the source"));
     const { type } = source, bytes = type !== undefined;
-    if (bytes && `${type}` !== "bytes") throw new TypeError(`${String(type)} is no type of a source`);
+    if (bytes && `${type}` !== "bytes") throw new TypeError(`invalid source type: ${String(type)}`);
     const { mark, size } = strategyOf(strategy, bytes ? 0 : 1);
-    if (bytes && size !== undefined) throw new RangeError("a byte stream takes no size function");
+    if (bytes && size !== undefined) throw new RangeError("a byte stream cannot have a size function");
     const s = (this.#s = create(this, {
       pull: () => (onPull === undefined ? Promise.resolve() : attempt(onPull, source, [s.controller])),
       cancel: (reason) => (onCancel === undefined ? Promise.resolve() : attempt(onCancel, source, [reason])),
@@ -432,7 +432,7 @@ export class ReadableStream {
       async cancel(reason) {
         const end = iterator.return;
         if (end === undefined || end === null) return;
-        if (!isObject(await end.call(iterator, reason))) throw new TypeError("return of the iterator gave no object");
+        if (!isObject(await end.call(iterator, reason))) throw new TypeError("return of the iterator returned a value that is not an object");
       },
     }, undefined, 0);
     begin(s, Promise.resolve());
@@ -450,7 +450,7 @@ export class ReadableStream {
   getReader(options = undefined) {
     const s = this.#s, { mode } = dictionary(options, "the reader options");
     if (mode === undefined) return makeReader(s);
-    if (`${mode}` !== "byob") throw new TypeError(`${String(mode)} is no mode of a reader`);
+    if (`${mode}` !== "byob") throw new TypeError(`invalid reader mode: ${String(mode)}`);
     return makeByobReader(s);
   }
   tee() {
@@ -605,7 +605,8 @@ export const isStream = (value) => value instanceof ReadableStream;
 export const isDisturbed = (stream) => stateOf(stream).disturbed;
 export const isLocked = (stream) => stateOf(stream).reader !== null;
 
-// A stream over `pull()`, which promises a Uint8Array or null at the end. It asks for nothing before somebody reads.
+// A stream over `pull()`, which returns a promise for a Uint8Array, or for null at the end. It pulls only when it is
+// read.
 export function streamFrom(pull, stop = noop) {
   const s = newReadable({
     async pull() {
@@ -621,7 +622,7 @@ export function streamFrom(pull, stop = noop) {
   return s.self;
 }
 
-// All bytes of a stream. Beyond `limit` bytes it is cancelled and the promise rejects with what `tooLarge()` gives.
+// Reads all bytes of a stream. Beyond `limit` bytes, cancels the stream and rejects with the result of `tooLarge()`.
 export function readAll(stream, limit = Infinity, tooLarge = () => new RangeError(`the body is larger than ${limit} bytes`)) {
   return new Promise((resolve, reject) => {
     const s = stateOf(stream), reader = acquire(s), chunks = [];
@@ -656,7 +657,7 @@ export function readAll(stream, limit = Infinity, tooLarge = () => new RangeErro
       },
     };
     let running = false, more = false;
-    // A loop where a recursion would grow with the number of chunks that are queued.
+    // A loop, because a recursion would grow with the number of queued chunks.
     const step = () => {
       more = true;
       if (running) return;

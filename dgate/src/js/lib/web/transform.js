@@ -47,7 +47,7 @@ async function transform(t, chunk) {
   }
 }
 
-// `ended` is one promise for whichever of close, abort and cancel came first.
+// `ended` is a single promise for the first call of close, abort or cancel.
 function end(t, run, settled) {
   if (t.ended !== null) return t.ended.promise;
   t.ended = new Deferred();

@@ -2,7 +2,7 @@ import native from "dgate:native";
 import { define, isObject, need, tag, usv } from "dgate:idl";
 
 const { urlParse, urlSet, queryParse, queryText } = native;
-// The record that urlParse and urlSet return: the href, then where its parts begin and end.
+// The result of urlParse and urlSet: the href, followed by the positions of its parts.
 const HREF = 0, SCHEME_END = 1, USER_START = 2, USER_END = 3, PASSWORD_START = 4, PASSWORD_END = 5;
 const HOST_START = 6, HOST_END = 7, PORT_START = 8, PORT_END = 9, PATH_START = 10, PATH_END = 11, QUERY_END = 12;
 const PROTOCOL = 0, USERNAME = 1, PASSWORD = 2, HOST = 3, HOSTNAME = 4, PORT = 5, PATHNAME = 6, SEARCH = 7, HASH = 8;
@@ -180,6 +180,9 @@ function parse(url, base) {
   return urlParse(usv(url), base === undefined ? undefined : usv(base));
 }
 
+// Omits the URL, which may be the secret address of a webhook, because exceptions are logged.
+const invalid = () => new TypeError("Invalid URL");
+
 export class URL {
   #parts;
   #params = null;
@@ -187,7 +190,7 @@ export class URL {
   constructor(url, base = undefined) {
     need(arguments, 1, "URL");
     this.#parts = parse(url, base);
-    if (this.#parts === undefined) throw new TypeError(`Invalid URL: ${usv(url)}`);
+    if (this.#parts === undefined) throw invalid();
   }
 
   static {
@@ -223,7 +226,7 @@ export class URL {
   }
   set href(value) {
     const _ = this.#parts, text = usv(value), parts = urlParse(text);
-    if (parts === undefined) throw new TypeError(`Invalid URL: ${text}`);
+    if (parts === undefined) throw invalid();
     this.#parts = parts;
     this.#relink();
   }

@@ -1,12 +1,12 @@
-//! `URL` and `URLSearchParams`: the natives below `url.js`, over the `url` crate.
+//! Native functions of `url.js` for `URL` and `URLSearchParams`, based on the `url` crate.
 //!
-//! The classes are JavaScript's; a URL is there its href and the offsets of its parts, so that a getter is a slice of a
-//! string and crosses no boundary. Parsing, the setters' rules and form encoding are here.
+//! The classes are written in JavaScript. There, a URL is its href and the offsets of its parts, so that a getter only
+//! slices a string and needs no native call. Parsing, setters and form encoding are native.
 
 use rquickjs::{Array, Ctx, Function, Object, Result, function::Opt};
 use url::{Position, Url, form_urlencoded, quirks};
 
-/// Puts `urlParse`, `urlSet`, `queryParse` and `queryText` on `native`.
+/// Installs `urlParse`, `urlSet`, `queryParse` and `queryText` on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("urlParse", Function::new(ctx.clone(), parse)?)?;
     native.set("urlSet", Function::new(ctx.clone(), set)?)?;
@@ -15,7 +15,7 @@ pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
-/// The record of a URL that parses, against a base if there is one; else nothing.
+/// Parses a URL, relative to a base if there is one. Returns nothing if it is invalid.
 fn parse<'js>(
     ctx: Ctx<'js>,
     input: String,
@@ -28,13 +28,13 @@ fn parse<'js>(
     url.ok().map(|url| record(&ctx, &url)).transpose()
 }
 
-/// The record after a setter: its href, then the offsets that `url.js` names.
+/// The href of a URL and the offsets that `url.js` defines.
 fn record<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Array<'js>> {
     let end = |position| url[..position].len();
     let port_end = end(Position::AfterPort);
-    // The path of a URL without host that begins with two slashes is written with `/.` before it.
+    // If a URL has no host and its path starts with two slashes, `/.` is written before the path.
     let path_start = url.as_str().len() - url[Position::AfterPath..].len() - url.path().len();
-    // Without a password `url` 2.5 would have the `@` of `http://user@host/` for one, and panic in debug builds.
+    // Without a password, `url` 2.5 would treat the `@` of `http://user@host/` as one, and panic in debug builds.
     let (password_start, password_end) = match url.password() {
         Some(_) => (end(Position::BeforePassword), end(Position::AfterPassword)),
         None => (end(Position::AfterUsername), end(Position::AfterUsername)),
@@ -61,7 +61,7 @@ fn record<'js>(ctx: &Ctx<'js>, url: &Url) -> Result<Array<'js>> {
     Ok(record)
 }
 
-/// What a setter makes of a URL; nothing if the standard says that it changes nothing.
+/// Applies a setter to a URL. Returns nothing if the standard requires no change.
 fn set<'js>(ctx: Ctx<'js>, href: String, part: u8, value: String) -> Result<Option<Array<'js>>> {
     let Ok(mut url) = Url::parse(&href) else {
         return Ok(None);
@@ -89,7 +89,7 @@ fn set<'js>(ctx: Ctx<'js>, href: String, part: u8, value: String) -> Result<Opti
     changed.then(|| record(&ctx, &url)).transpose()
 }
 
-/// Names and values in turn, decoded from `application/x-www-form-urlencoded`.
+/// Decodes `application/x-www-form-urlencoded` to a list of alternating names and values.
 fn query_parse<'js>(ctx: Ctx<'js>, text: String) -> Result<Array<'js>> {
     let list = Array::new(ctx)?;
     for (index, (name, value)) in form_urlencoded::parse(text.as_bytes()).enumerate() {

@@ -12,8 +12,7 @@ export { readAll, streamFrom, isStream, isDisturbed, isLocked } from "dgate:stre
 later("dgate:console", ["console"], false);
 later("dgate:console", ["reportError"], true);
 
-// Upstream mends memory-safety faults of these nearly each release, and a gateway's module has no thread to share with.
-for (const name of ["SharedArrayBuffer", "Atomics", "FinalizationRegistry"]) delete globalThis[name];
+later("dgate:finalization", ["FinalizationRegistry"], false);
 
 const navigator = Object.freeze({ userAgent: "DGate" });
 for (const [name, value] of Object.entries({ self: globalThis, navigator })) {

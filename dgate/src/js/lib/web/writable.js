@@ -6,7 +6,7 @@ const ILLEGAL = {}, CLOSE = {};
 
 let makeController, makeWriter, streamOf;
 
-// A stream's state `w`; its functions are named as in the Streams standard, without the common prefix.
+// The state `w` of a stream. The functions have their names from the Streams standard, without the common prefix.
 function create(self, sink, size, mark) {
   const w = {
     self, sink, size, mark, state: "writable", error: undefined, writer: null, requests: [], inFlight: null, closeRequest: null,
@@ -202,7 +202,7 @@ export function write(writer, chunk) {
   return request.promise;
 }
 
-// A writer's state, which pipes use without the object.
+// The state of a writer. Pipes use it without the writer object.
 export function acquire(w) {
   if (w.writer !== null) throw new TypeError("the stream is locked to a writer");
   const writer = { w, ready: new Deferred(), closed: new Deferred() };

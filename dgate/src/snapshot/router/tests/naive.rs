@@ -1,11 +1,11 @@
-//! Random routes and paths, and a slow matcher that tries every route, which must agree.
+//! Compares the router with a slow matcher that tries every route, for random routes and paths.
 
 use http::HeaderValue;
 
 use super::super::*;
 use super::{R, entry, router};
 
-/// Rank of a segment (lower first) and its parameters, for all the ways it can match: by trying.
+/// The rank of a segment (lower first) and its parameters, for every possible match.
 type Rank = (u8, i32, usize, String);
 
 fn splits(pattern: &str, segment: &str) -> Option<Vec<String>> {
@@ -24,21 +24,29 @@ fn splits(pattern: &str, segment: &str) -> Option<Vec<String>> {
 fn naive(pattern: &str, path: &str) -> Option<(Vec<Rank>, Vec<String>)> {
     let (mut ranks, mut values) = (Vec::new(), Vec::new());
     let patterns: Vec<&str> = pattern[1..].split('/').collect();
-    let segments: Vec<&str> = path[1..].split('/').collect();
+    // Each segment with the rest of the path.
+    let mut segments = Vec::new();
+    let mut next = Some(&path[1..]);
+    while let Some(left) = next {
+        let name = left.trim_start_matches('/');
+        let parts = name.split_once('/');
+        segments.push((parts.map_or(name, |(segment, _)| segment), left));
+        next = parts.map(|(_, rest)| rest);
+    }
     for (at, part) in patterns.iter().enumerate() {
         let rank = |kind| (kind, 0, 0, String::new());
         if *part == "**" || part.starts_with("{*") {
-            let rest = segments.get(at..).unwrap_or_default().join("/");
+            let rest = segments.get(at).map_or("", |(_, left)| *left);
             if part.starts_with('{') {
-                if rest.is_empty() {
+                if rest.chars().all(|c| c == '/') {
                     return None;
                 }
-                values.push(rest);
+                values.push(rest.to_owned());
             }
             ranks.push(rank(5));
             return Some((ranks, values));
         }
-        let segment = segments.get(at)?;
+        let (segment, _) = segments.get(at)?;
         if !part.contains(['{', '*']) {
             ranks.push(rank(0));
             if part != segment {
@@ -54,7 +62,7 @@ fn naive(pattern: &str, path: &str) -> Option<(Vec<Rank>, Vec<String>)> {
             for character in part.chars() {
                 skip = (skip || character == '{') && character != '}';
                 if !skip {
-                    // `}` stays as the mark of a parameter, and sorts as the end of a literal.
+                    // `}` marks a parameter, and sorts like the end of a literal.
                     shape.push(if character == '}' { '\u{1}' } else { character });
                 }
             }
@@ -100,8 +108,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                 let mut path = String::new();
                 for at in 0..1 + random.below(3) {
                     let part = random.pick(&[
-                        "a", "b", "ab", "", "{P}", "{P}", "a{P}", "{P}b", "{P}a{Q}", "a{P}b{Q}",
-                        "*",
+                        "a", "b", "ab", "{P}", "{P}", "a{P}", "{P}b", "{P}a{Q}", "a{P}b{Q}", "*",
                     ]);
                     path.push('/');
                     path.push_str(
@@ -110,7 +117,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                             .replace('Q', &format!("q{at}")),
                     );
                 }
-                path + random.pick(&["", "", "", "/**", "/{*rest}"])
+                path + random.pick(&["", "", "", "/", "/**", "/{*rest}"])
             })
             .collect();
         let names: Vec<String> = (0..paths.len()).map(|n| format!("r{n:02}")).collect();
@@ -125,7 +132,7 @@ fn agrees_with_a_matcher_that_tries_every_route() {
                 query: random.pick(&[&[][..], &[], &[("y", "2")]]),
             });
         }
-        // Whatever the router calls a conflict must be one, and nothing else is.
+        // The reported conflicts must be exactly those of the slow matcher.
         let shape = |path: &str| path.replace(['0', '1', '2'], "").replace("{*rest}", "{*}");
         let alike = |a: &R<'_>, b: &R<'_>| {
             let overlap = a.methods == b.methods || a.methods.iter().any(|m| b.methods.contains(m));

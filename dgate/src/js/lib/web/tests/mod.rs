@@ -1,4 +1,4 @@
-//! The table of `web.js` beside this file, run in a runtime that has only these modules, with timers of virtual time.
+//! Runs the table in `web.js` in a runtime that has only these modules, with virtual time.
 
 use rquickjs::{
     Context, Ctx, Error, Function, Module, Object, Result, Runtime,
@@ -90,7 +90,7 @@ fn load<'js>(ctx: Ctx<'js>, name: String) -> Result<Object<'js>> {
 }
 
 #[test]
-fn web_globals_behave_as_their_standards_say() {
+fn web_globals_conform_to_their_standards() {
     let runtime = Runtime::new().unwrap();
     runtime.set_loader(Sources, Sources);
     let context = Context::full(&runtime).unwrap();

@@ -1,4 +1,4 @@
-// name: [function, what it returns or promises, compared as JSON]
+// name: [function, expected result or resolved value, compared as JSON]
 const hex = (b) => [...new Uint8Array(b)].map((x) => x.toString(16).padStart(2, "0")).join("");
 const unhex = (s) => Uint8Array.from(s.match(/../g) ?? [], (x) => parseInt(x, 16));
 const utf8 = (s) => new TextEncoder().encode(s);

@@ -1,0 +1,145 @@
+//! Credentials, and ids that name them without revealing them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::fmt;
+
+/// A credential of a consumer.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Credential {
+    /// An API key.
+    Key(
+        #[schemars(length(min = 1), extend("writeOnly" = true, "description" = "The API key."))]
+        String,
+    ),
+    /// A user name with its password (RFC 7617).
+    Basic(BasicCredential),
+    /// The key for its JSON Web Tokens.
+    Jwt(JwtCredential),
+    /// The secret for signed requests.
+    Hmac(HmacCredential),
+}
+
+/// A user name with a password or its hash.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BasicCredential {
+    /// The user name, without colons and control characters.
+    #[schemars(regex(pattern = r"^[^:\x00-\x1f\x7f]+$"))]
+    pub username: String,
+    /// The password. Only its argon2id hash is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024), extend("writeOnly" = true))]
+    pub password: Option<String>,
+    /// The hash of the password instead: argon2 as a PHC string (`$argon2id$v=19$m=19456,t=2,p=1$…`) or bcrypt
+    /// (`$2b$12$…`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    // The cost is bounded: 1 GB of memory and 99 rounds for argon2, 2^15 rounds for bcrypt.
+    #[schemars(extend(
+        "writeOnly" = true,
+        "pattern" = r"^(\$argon2(id|i|d)\$v=19\$m=[1-9][0-9]{0,5},t=[1-9][0-9]?,p=[1-9][0-9]?\$[A-Za-z0-9+/]{11,}\$[A-Za-z0-9+/]{16,}|\$2[abxy]\$(0[4-9]|1[0-5])\$[./A-Za-z0-9]{53})$",
+        "x-expect" = "a hash of argon2 (`$argon2id$v=19$m=…,t=…,p=…$…$…`) or bcrypt (`$2b$12$…`)"
+    ))]
+    pub password_hash: Option<String>,
+}
+
+impl BasicCredential {
+    /// A user name with a password.
+    pub fn new(username: impl Into<String>, password: impl Into<String>) -> Self {
+        Self {
+            username: username.into(),
+            password: Some(password.into()),
+            password_hash: None,
+        }
+    }
+
+    /// A user name with the hash of a password.
+    pub fn hashed(username: impl Into<String>, password_hash: impl Into<String>) -> Self {
+        Self {
+            username: username.into(),
+            password: None,
+            password_hash: Some(password_hash.into()),
+        }
+    }
+}
+
+/// The key that verifies tokens.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JwtCredential {
+    /// The value of the claim `iss` in its tokens, or of the claim that `key_claim` of the plugin names.
+    pub key: String,
+    /// The algorithm, such as `HS256`, `RS256` or `ES256` (RFC 7518). Default `HS256`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub algorithm: Option<String>,
+    /// The shared secret: at least 32 bytes for `HS256`, 48 for `HS384` and 64 for `HS512` (RFC 7518 §3.2).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("writeOnly" = true))]
+    pub secret: Option<String>,
+    /// The public key for algorithms other than `HS…`, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_key: Option<String>,
+}
+
+/// The secret that signs requests. No included plugin uses it.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HmacCredential {
+    /// The id of the secret in requests.
+    #[schemars(length(min = 1))]
+    pub id: String,
+    /// The shared secret.
+    #[schemars(length(min = 1), extend("writeOnly" = true))]
+    pub secret: String,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Key(_) => "Key(…)",
+            Self::Basic(_) => "Basic(…)",
+            Self::Jwt(_) => "Jwt(…)",
+            Self::Hmac(_) => "Hmac(…)",
+        })
+    }
+}
+
+/// Names a credential of a consumer without revealing it.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CredentialId {
+    /// `key`, `basic`, `jwt` or `hmac`.
+    pub kind: &'static str,
+    /// The user name, the issuer of tokens, the key id of signatures, or the first 12 hex digits of the SHA-256 of an
+    /// API key.
+    pub text: String,
+}
+
+impl Credential {
+    /// Its id. Upstreams get the text of the id as `X-Credential-Identifier`.
+    ///
+    /// ```
+    /// use dgate_core::consumer::Credential;
+    /// let id = Credential::Key("hush".into()).id();
+    /// assert_eq!((id.kind, &*id.text), ("key", "dc8331bcb228"));
+    /// ```
+    pub fn id(&self) -> CredentialId {
+        let (kind, text) = match self {
+            Self::Key(key) => {
+                let digest = Sha256::digest(key);
+                let digits = digest[..6].iter().map(|byte| format!("{byte:02x}"));
+                ("key", digits.collect())
+            }
+            Self::Basic(basic) => ("basic", basic.username.clone()),
+            Self::Jwt(jwt) => ("jwt", jwt.key.clone()),
+            Self::Hmac(hmac) => ("hmac", hmac.id.clone()),
+        };
+        CredentialId { kind, text }
+    }
+}

@@ -1,0 +1,360 @@
+//! Finds consumers by their credentials.
+
+use super::{BasicCredential, Consumer, Credential};
+use crate::exchange::Identity;
+use http::HeaderValue;
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
+
+/// Identifies a credential in the map. API keys are found by a hash with a secret seed and compared only if it matches,
+/// so the time of a search reveals nothing about them.
+#[derive(PartialEq, Eq, Hash)]
+enum Handle {
+    Key([u64; 2]),
+    Username(String),
+    Issuer(String),
+    HmacId(String),
+}
+
+impl Handle {
+    fn of(credential: &Credential, random: &RandomState) -> Self {
+        match credential {
+            Credential::Key(key) => Self::of_key(key.as_bytes(), random),
+            Credential::Basic(basic) => Self::Username(basic.username.clone()),
+            Credential::Jwt(jwt) => Self::Issuer(jwt.key.clone()),
+            Credential::Hmac(hmac) => Self::HmacId(hmac.id.clone()),
+        }
+    }
+
+    /// SipHash is a keyed hash (Aumasson and Bernstein, 2012). SHA-256 in software took a tenth of the time of a
+    /// request.
+    fn of_key(key: &[u8], random: &RandomState) -> Self {
+        Self::Key([0, 1].map(|half: u8| random.hash_one((half, key))))
+    }
+}
+
+/// The position of a credential.
+struct Place {
+    consumer: usize,
+    credential: usize,
+    id: Option<HeaderValue>,
+    /// The time at which it expires.
+    expires_at: Option<SystemTime>,
+    /// The time of its last use, in seconds since 1970, or 0. Shared with the [`Consumers`] that replace these.
+    used: Arc<AtomicU64>,
+}
+
+impl Place {
+    fn is_expired(&self) -> bool {
+        self.expires_at.is_some_and(|at| at <= SystemTime::now())
+    }
+
+    /// All workers read this value, so it is written once a second at most.
+    fn note_use(&self) {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let now = now.map_or(0, |since| since.as_secs());
+        if self.used.load(Relaxed) != now {
+            self.used.store(now, Relaxed);
+        }
+    }
+}
+
+/// The consumers of a namespace, indexed by their credentials.
+#[derive(Default)]
+pub struct Consumers {
+    all: Vec<Consumer>,
+    /// The identities for exchanges, in the order of `all`.
+    identities: Vec<Arc<Identity>>,
+    names: HashMap<String, usize>,
+    found: HashMap<Handle, Place>,
+    random: RandomState,
+    any_password: Option<(usize, usize)>,
+}
+
+impl fmt::Debug for Consumers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.all.iter().map(|consumer| &consumer.name))
+            .finish()
+    }
+}
+
+/// A consumer and the credential by which it was found.
+#[non_exhaustive]
+#[derive(Clone, Copy)]
+pub struct Found<'a> {
+    /// The consumer.
+    pub consumer: &'a Consumer,
+    /// The credential.
+    pub credential: &'a Credential,
+    identity: &'a Arc<Identity>,
+    place: &'a Place,
+}
+
+/// Two consumers with the same credential, so that a request could belong to either.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} the same {what}", self.who())]
+pub struct Duplicate {
+    /// Name of the first consumer with the credential.
+    pub first: String,
+    /// Name of the second consumer with the credential.
+    pub second: String,
+    /// Index of the credential of the second consumer.
+    pub at: usize,
+    /// `key`, `user name` and so on; never the credential itself.
+    pub what: &'static str,
+}
+
+impl Duplicate {
+    fn who(&self) -> String {
+        match self.first == self.second {
+            true => format!("consumer `{}` has twice", self.first),
+            false => format!("consumers `{}` and `{}` have", self.first, self.second),
+        }
+    }
+}
+
+impl Consumers {
+    /// Indexes these consumers.
+    ///
+    /// # Errors
+    /// All duplicate credentials.
+    pub fn new(all: Vec<Consumer>) -> Result<Self, Vec<Duplicate>> {
+        Self::default().renewed(all)
+    }
+
+    /// Indexes the consumers that replace these. Unchanged credentials keep the time of their last use.
+    ///
+    /// # Errors
+    /// All duplicate credentials.
+    pub fn renewed(&self, all: Vec<Consumer>) -> Result<Self, Vec<Duplicate>> {
+        let (mut found, random) = (HashMap::new(), self.random.clone());
+        let mut duplicates = Vec::new();
+        let mut any_password = None;
+        for (who, consumer) in all.iter().enumerate() {
+            for (at, credential) in consumer.credentials.iter().enumerate() {
+                if matches!(credential, Credential::Basic(_)) {
+                    any_password = any_password.or(Some((who, at)));
+                }
+                let (id, handle) = (credential.id(), Handle::of(credential, &random));
+                let before = self.found.get(&handle).filter(|place| {
+                    let known = &self.all[place.consumer];
+                    known.name == consumer.name
+                        && known.credentials[place.credential] == *credential
+                });
+                let place = Place {
+                    consumer: who,
+                    credential: at,
+                    expires_at: consumer.expires_at.get(&id).copied(),
+                    id: HeaderValue::from_maybe_shared(bytes::Bytes::from_owner(id.text)).ok(),
+                    used: before.map(|place| place.used.clone()).unwrap_or_default(),
+                };
+                if let Some(first) = found.insert(handle, place) {
+                    let first: &Consumer = &all[first.consumer];
+                    duplicates.push(Duplicate {
+                        first: first.name.clone(),
+                        second: consumer.name.clone(),
+                        at,
+                        what: match credential {
+                            Credential::Key(_) => "key",
+                            Credential::Basic(_) => "user name",
+                            Credential::Jwt(_) => "key of tokens",
+                            Credential::Hmac(_) => "id of signatures",
+                        },
+                    });
+                }
+            }
+        }
+        if !duplicates.is_empty() {
+            return Err(duplicates);
+        }
+        let identity = |consumer: &Consumer| {
+            Arc::new(Identity {
+                name: consumer.name.clone(),
+                groups: consumer.groups.clone(),
+                metadata: consumer.metadata.clone(),
+                ..Identity::default()
+            })
+        };
+        let names = all.iter().enumerate();
+        Ok(Self {
+            identities: all.iter().map(identity).collect(),
+            names: names.map(|(at, c)| (c.name.clone(), at)).collect(),
+            all,
+            found,
+            random,
+            any_password,
+        })
+    }
+
+    /// Whether there are no consumers.
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    fn find(&self, handle: &Handle) -> Option<Found<'_>> {
+        let place = self.found.get(handle).filter(|place| !place.is_expired())?;
+        let consumer = self.all.get(place.consumer)?;
+        Some(Found {
+            consumer,
+            credential: consumer.credentials.get(place.credential)?,
+            identity: self.identities.get(place.consumer)?,
+            place,
+        })
+    }
+
+    /// Finds a consumer by name.
+    pub fn by_name(&self, name: &str) -> Option<&Arc<Identity>> {
+        self.identities.get(*self.names.get(name)?)
+    }
+
+    /// The time at which a credential was last used since the start of the process, to the second.
+    pub fn last_used(&self, credential: &Credential) -> Option<SystemTime> {
+        let place = self.found.get(&Handle::of(credential, &self.random))?;
+        match place.used.load(Relaxed) {
+            0 => None,
+            seconds => SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds)),
+        }
+    }
+
+    /// Whether this is the API key of a consumer and has expired. [`by_key`](Self::by_key) does not find such keys.
+    pub fn has_expired(&self, key: impl AsRef<[u8]>) -> bool {
+        let place = self.found.get(&Handle::of_key(key.as_ref(), &self.random));
+        place.is_some_and(Place::is_expired)
+    }
+
+    /// Finds a consumer by API key.
+    pub fn by_key(&self, key: impl AsRef<[u8]>) -> Option<Found<'_>> {
+        let key = key.as_ref();
+        let found = self.find(&Handle::of_key(key, &self.random))?;
+        let same = matches!(found.credential, Credential::Key(known) if known.as_bytes() == key);
+        same.then_some(found)
+    }
+
+    /// Finds a consumer by user name. The caller still has to verify the password.
+    pub fn by_username(&self, username: &str) -> Option<Found<'_>> {
+        self.find(&Handle::Username(username.to_owned()))
+    }
+
+    /// The password of any consumer. It is verified for unknown user names, so that these take the same time as known
+    /// ones.
+    pub fn any_password(&self) -> Option<&BasicCredential> {
+        let (who, at) = self.any_password?;
+        match self.all.get(who)?.credentials.get(at)? {
+            Credential::Basic(basic) => Some(basic),
+            _ => None,
+        }
+    }
+
+    /// Finds a consumer by the `iss` claim of a token, or by the claim that replaces it.
+    pub fn by_issuer(&self, issuer: &str) -> Option<Found<'_>> {
+        self.find(&Handle::Issuer(issuer.to_owned()))
+    }
+
+    /// Finds a consumer by the key id of a signature.
+    pub fn by_hmac_id(&self, id: &str) -> Option<Found<'_>> {
+        self.find(&Handle::HmacId(id.to_owned()))
+    }
+}
+
+impl Found<'_> {
+    /// The consumer as the exchange stores it.
+    pub fn identity(&self) -> Arc<Identity> {
+        self.identity.clone()
+    }
+
+    /// The text of [`Credential::id`], if it is valid in a header.
+    pub fn credential_id(&self) -> Option<HeaderValue> {
+        self.place.id.clone()
+    }
+
+    /// Sets the time of the last use of the credential to the present time.
+    pub(crate) fn note_use(&self) {
+        self.place.note_use();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(text: &str) -> Credential {
+        Credential::Key(text.to_owned())
+    }
+
+    #[test]
+    fn finds_consumers_by_each_kind_of_credential() {
+        let alice = Consumer::new("alice", vec![key("k1"), key("k2")]);
+        let basic = Credential::Basic(BasicCredential::new("bob", "pass"));
+        let bob = Consumer::new("bob", vec![basic]);
+        let all = Consumers::new(vec![alice, bob]).unwrap();
+        assert_eq!(all.by_key("k2").unwrap().consumer.name, "alice");
+        assert!(all.by_key("k3").is_none() && all.by_key("bob").is_none());
+        assert_eq!(all.by_username("bob").unwrap().consumer.name, "bob");
+        assert!(all.by_username("alice").is_none() && all.by_username("k1").is_none());
+        assert_eq!(all.any_password().unwrap().username, "bob");
+        assert!(all.by_issuer("bob").is_none());
+        assert_eq!(all.by_name("bob").unwrap().name, "bob");
+        assert!(all.by_name("k1").is_none());
+    }
+
+    #[test]
+    fn rejects_duplicate_keys_without_revealing_them() {
+        let two = vec![
+            Consumer::new("a", vec![key("same")]),
+            Consumer::new("b", vec![key("own"), key("same")]),
+        ];
+        let duplicates = Consumers::new(two).unwrap_err();
+        assert_eq!(duplicates.len(), 1);
+        assert_eq!(duplicates[0].at, 1);
+        let text = duplicates[0].to_string();
+        assert_eq!(text, "consumers `a` and `b` have the same key");
+    }
+
+    #[test]
+    fn debug_output_and_ids_hide_credentials() {
+        let all = Consumers::new(vec![Consumer::new("a", vec![key("hush")])]).unwrap();
+        let found = all.by_key("hush").unwrap();
+        // The output of `printf hush | sha256sum`.
+        assert_eq!(found.credential_id().unwrap(), "dc8331bcb228");
+        assert!(!format!("{all:?} {:?}", found.consumer).contains("hush"));
+    }
+    #[test]
+    fn does_not_find_expired_credentials() {
+        let (old, new) = (key("old"), key("new"));
+        let (past, future) = (
+            SystemTime::UNIX_EPOCH,
+            SystemTime::now() + Duration::from_secs(3600),
+        );
+        let mut ann = Consumer::new("ann", vec![old.clone(), new.clone(), key("endless")]);
+        ann.expires_at
+            .extend([(old.id(), past), (new.id(), future)]);
+        let all = Consumers::new(vec![ann]).unwrap();
+        assert!(all.by_key("old").is_none() && all.has_expired("old"));
+        assert!(all.by_key("new").is_some() && !all.has_expired("new"));
+        assert!(all.by_key("endless").is_some() && !all.has_expired("unknown"));
+    }
+
+    #[test]
+    fn unchanged_credentials_keep_the_time_of_their_last_use() {
+        let ann = |keys: &[&str]| Consumer::new("ann", keys.iter().copied().map(key).collect());
+        let first = Consumers::new(vec![ann(&["a", "b"])]).unwrap();
+        first.by_key("a").unwrap().note_use();
+        assert!(first.last_used(&key("a")).is_some());
+        assert_eq!(first.last_used(&key("b")), None);
+        let second = first.renewed(vec![ann(&["b", "a"])]).unwrap();
+        assert_eq!(second.last_used(&key("a")), first.last_used(&key("a")));
+        // A request that started before the change counts too.
+        first.by_key("b").unwrap().note_use();
+        assert!(second.last_used(&key("b")).is_some());
+        let without = second.renewed(vec![ann(&["b"])]).unwrap();
+        let again = without.renewed(vec![ann(&["a", "b"])]).unwrap();
+        assert_eq!(again.last_used(&key("a")), None);
+        let of_another = again.renewed(vec![Consumer::new("bob", vec![key("b")])]);
+        assert_eq!(of_another.unwrap().last_used(&key("b")), None);
+    }
+}

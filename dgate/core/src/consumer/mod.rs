@@ -1,0 +1,40 @@
+//! Consumers, the users and programs that send requests, and their credentials. Authentication plugins search the
+//! [`Consumers`] of the route's namespace and set the one that they find as the
+//! [`Identity`](crate::exchange::Identity) of the exchange.
+
+mod credential;
+mod found;
+
+pub use credential::{BasicCredential, Credential, CredentialId, HmacCredential, JwtCredential};
+pub use found::{Consumers, Duplicate, Found};
+
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+/// A user or program that sends requests.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default)]
+pub struct Consumer {
+    /// Its name.
+    pub name: String,
+    /// Its credentials.
+    pub credentials: Vec<Credential>,
+    /// The times at which credentials expire. Credentials without an entry do not expire.
+    pub expires_at: BTreeMap<CredentialId, SystemTime>,
+    /// Its groups.
+    pub groups: Vec<String>,
+    /// Additional data.
+    pub metadata: Value,
+}
+
+impl Consumer {
+    /// A consumer without groups.
+    pub fn new(name: impl Into<String>, credentials: Vec<Credential>) -> Self {
+        Self {
+            name: name.into(),
+            credentials,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Access to the client's connection, for interim responses and for state that belongs to one client.
+//!
+//! A listener implements [`Link`] and sets [`Client::connection`](super::Client::connection).
+
+use http::{HeaderMap, StatusCode, Version};
+use std::any::Any;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// A client connection, implemented by its listener.
+pub trait Link: Send + Sync + 'static {
+    /// Sends an interim response (1xx) for the current request. `false` if that is not possible.
+    fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool;
+    /// State that belongs to this client and is dropped with the connection.
+    fn belongings(&self) -> &Belongings;
+    /// Whether the client has closed its sending side.
+    fn has_ended(&self) -> bool {
+        false
+    }
+}
+
+/// The client connection of a request. A weak reference.
+#[derive(Clone)]
+pub struct Connection {
+    link: Weak<dyn Link>,
+    version: Version,
+    owns: bool,
+}
+
+impl Connection {
+    /// The connection of a request with this HTTP version.
+    pub fn new<L: Link>(link: &Arc<L>, version: Version) -> Self {
+        let weak = Arc::downgrade(link);
+        Self {
+            owns: link.belongings().0.get().is_some(),
+            link: weak,
+            version,
+        }
+    }
+
+    /// Whether the connection had such state when the request began.
+    pub(crate) fn owns(&self) -> bool {
+        self.owns
+    }
+
+    /// Whether the client can get interim responses: HTTP/1.0 has none (RFC 9110 §15.2), and hyper sends none over HTTP/2.
+    pub(crate) fn takes_interim(&self) -> bool {
+        self.version == Version::HTTP_11
+    }
+
+    /// Whether the client has closed its sending side.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.link.upgrade().is_some_and(|link| link.has_ended())
+    }
+
+    /// Sends an interim response to the client, if possible.
+    pub(crate) fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        self.takes_interim()
+            && (self.link.upgrade()).is_some_and(|link| link.inform(status, headers))
+    }
+
+    /// Uses the state of type `T`, which is created first if `make` is set. `None` if there is none, if the connection has
+    /// ended, and over HTTP/2, where requests of several users may share a connection.
+    pub(crate) fn with<T, R>(&self, make: bool, act: impl FnOnce(&T) -> R) -> Option<R>
+    where
+        T: Any + Default + Send + Sync,
+    {
+        let link = self
+            .link
+            .upgrade()
+            .filter(|_| self.version < Version::HTTP_2)?;
+        let kept = &link.belongings().0;
+        let kept = match make {
+            true => kept.get_or_init(|| Box::new(T::default())),
+            false => kept.get()?,
+        };
+        kept.downcast_ref().map(act)
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection")
+            .field("version", &self.version)
+            .finish_non_exhaustive()
+    }
+}
+
+/// State that belongs to one client connection. The client side of `dgate-core` defines its type.
+#[derive(Default)]
+pub struct Belongings(OnceLock<Box<dyn Any + Send + Sync>>);
+
+impl std::fmt::Debug for Belongings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Belongings")
+            .field(&self.0.get().is_some())
+            .finish()
+    }
+}

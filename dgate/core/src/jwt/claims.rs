@@ -1,0 +1,144 @@
+//! The checks of the claims of a token (RFC 7519 §4.1).
+
+use super::token::Rejected;
+use crate::units::Duration;
+use serde_json::{Map, Value};
+use std::time::SystemTime;
+
+/// The claims of a token.
+pub type Claims = Map<String, Value>;
+
+/// The required claims of a token. `exp` is always required.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    issuer: Option<String>,
+    audiences: Vec<String>,
+    leeway: Duration,
+}
+
+impl Rules {
+    /// Accepts every issuer and audience. `leeway` is the tolerated difference between clocks.
+    pub fn new(leeway: Duration) -> Self {
+        Self {
+            issuer: None,
+            audiences: Vec::new(),
+            leeway,
+        }
+    }
+
+    /// Requires this `iss`.
+    pub fn issuer(mut self, issuer: impl Into<String>) -> Self {
+        self.issuer = Some(issuer.into());
+        self
+    }
+
+    /// Requires one of these audiences in `aud`. Without any, every `aud` is accepted.
+    pub fn audiences(mut self, audiences: impl IntoIterator<Item = String>) -> Self {
+        self.audiences.extend(audiences);
+        self
+    }
+
+    /// Checks claims at the present time.
+    ///
+    /// # Errors
+    /// The first invalid claim.
+    pub fn check(&self, claims: &Claims) -> Result<(), Rejected> {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        // With a clock before 1970, every token would be valid.
+        let now = now.map_err(|_| Rejected::Expired)?.as_secs_f64();
+        self.check_at(claims, now)
+    }
+
+    fn check_at(&self, claims: &Claims, now: f64) -> Result<(), Rejected> {
+        let leeway = self.leeway.as_secs_f64();
+        let expiry = time(claims, "exp")?.ok_or(Rejected::NoExpiry)?;
+        if now >= expiry + leeway {
+            return Err(Rejected::Expired);
+        }
+        if time(claims, "nbf")?.is_some_and(|at| at > now + leeway) {
+            return Err(Rejected::NotYet);
+        }
+        if let Some(issuer) = &self.issuer
+            && claims.get("iss").and_then(Value::as_str) != Some(issuer)
+        {
+            return Err(Rejected::Issuer);
+        }
+        let meant = |one: &Value| {
+            let one = one.as_str();
+            self.audiences.iter().any(|ours| one == Some(ours))
+        };
+        let meant_for_us = self.audiences.is_empty()
+            || match claims.get("aud") {
+                Some(Value::Array(several)) => several.iter().any(meant),
+                Some(one) => meant(one),
+                None => false,
+            };
+        if !meant_for_us {
+            return Err(Rejected::Audience);
+        }
+        Ok(())
+    }
+}
+
+/// Reads a time in seconds since 1970, which can have a fraction (RFC 7519 §2).
+fn time(claims: &Claims, name: &str) -> Result<Option<f64>, Rejected> {
+    match claims.get(name) {
+        None => Ok(None),
+        Some(Value::Number(seconds)) => seconds.as_f64().ok_or(Rejected::Malformed).map(Some),
+        Some(_) => Err(Rejected::Malformed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn check(claims: Value) -> Result<(), Rejected> {
+        let rules = Rules::new(Duration::from_secs(10))
+            .issuer("them")
+            .audiences(["us".to_owned(), "ours".to_owned()]);
+        let mut all = json!({"exp": 1100, "iss": "them", "aud": "us"});
+        for (name, value) in claims.as_object().unwrap() {
+            match value {
+                Value::Null => all.as_object_mut().unwrap().remove(name),
+                other => all
+                    .as_object_mut()
+                    .unwrap()
+                    .insert(name.clone(), other.clone()),
+            };
+        }
+        rules.check_at(all.as_object().unwrap(), 1000.0)
+    }
+
+    #[test]
+    fn checks_claims() {
+        let cases = [
+            (json!({}), Ok(())),
+            (json!({"exp": 991}), Ok(())),
+            (json!({"exp": 990.5}), Ok(())),
+            (json!({"exp": 990}), Err(Rejected::Expired)),
+            (json!({"exp": -1}), Err(Rejected::Expired)),
+            (json!({"exp": u64::MAX}), Ok(())),
+            (json!({"exp": "1100"}), Err(Rejected::Malformed)),
+            (json!({"exp": [1100]}), Err(Rejected::Malformed)),
+            (json!({"exp": true}), Err(Rejected::Malformed)),
+            (json!({"exp": null}), Err(Rejected::NoExpiry)),
+            (json!({"nbf": 1010}), Ok(())),
+            (json!({"nbf": 1010.5}), Err(Rejected::NotYet)),
+            (json!({"nbf": "0"}), Err(Rejected::Malformed)),
+            (json!({"iss": "Them"}), Err(Rejected::Issuer)),
+            (json!({"iss": ["them"]}), Err(Rejected::Issuer)),
+            (json!({"iss": null}), Err(Rejected::Issuer)),
+            (json!({"aud": ["others", "ours"]}), Ok(())),
+            (json!({"aud": []}), Err(Rejected::Audience)),
+            (json!({"aud": "others"}), Err(Rejected::Audience)),
+            (json!({"aud": {"us": true}}), Err(Rejected::Audience)),
+            (json!({"aud": [["us"]]}), Err(Rejected::Audience)),
+            (json!({"aud": null}), Err(Rejected::Audience)),
+        ];
+        for (claims, expected) in cases {
+            assert_eq!(check(claims.clone()), expected, "{claims}");
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Verifies the tokens of one issuer, with a single key or with the key set that the issuer publishes.
+
+use super::algorithm::Algorithm;
+use super::claims::{Claims, Rules};
+use super::key::Key;
+use super::remote::Remote;
+use super::signatures::Signatures;
+use super::token::{Rejected, Token};
+use std::time::Duration;
+
+/// An issuer of tokens.
+pub struct Issuer {
+    rules: Rules,
+    keys: Keys,
+    signatures: Signatures,
+}
+
+enum Keys {
+    One(Key),
+    Set(Remote),
+}
+
+/// Determines when a key set is fetched again.
+#[derive(Clone, Copy, Debug)]
+pub struct Refresh {
+    /// Age at which it is fetched again in the background. At twice this age, requests wait for it.
+    pub age: Duration,
+    /// Minimum time between two fetches, even if tokens have unknown key ids.
+    pub apart: Duration,
+}
+
+/// The reason why a token is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// The token is invalid.
+    Rejected(Rejected),
+    /// The key set could not be fetched yet, so the token cannot be verified.
+    Unavailable,
+}
+
+impl From<Rejected> for Refused {
+    fn from(rejected: Rejected) -> Self {
+        Self::Rejected(rejected)
+    }
+}
+
+impl Issuer {
+    /// An issuer with a single key. Tokens must use the algorithm of the key.
+    pub fn with_key(rules: Rules, key: Key) -> Self {
+        Self::new(rules, Keys::One(key))
+    }
+
+    /// An issuer that publishes its keys at a URL, as a JWK set (RFC 7517). The first token fetches the set.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub fn with_key_set(
+        rules: Rules,
+        url: &str,
+        algorithms: Vec<Algorithm>,
+        refresh: Refresh,
+    ) -> Result<Self, String> {
+        let keys = Remote::new(url, algorithms, refresh)?;
+        Ok(Self::new(rules, Keys::Set(keys)))
+    }
+
+    fn new(rules: Rules, keys: Keys) -> Self {
+        Self {
+            rules,
+            keys,
+            signatures: Signatures::default(),
+        }
+    }
+
+    /// Verifies a token and returns its claims. Waits if the key set has to be fetched.
+    ///
+    /// # Errors
+    /// The token is invalid or cannot be verified.
+    pub async fn verify(&self, text: &[u8]) -> Result<Claims, Refused> {
+        match self.verify_now(text)? {
+            Some(claims) => Ok(claims),
+            None => self.verify_anew(text).await,
+        }
+    }
+
+    /// Verifies a token with the present keys. Returns `None` if the key set has to be fetched first.
+    ///
+    /// # Errors
+    /// The token is invalid.
+    pub fn verify_now(&self, text: &[u8]) -> Result<Option<Claims>, Refused> {
+        let token = self.read(text)?;
+        let remote = match &self.keys {
+            Keys::One(key) if key.algorithm() != token.algorithm => {
+                return Err(Rejected::Algorithm.into());
+            }
+            Keys::One(key) => {
+                self.signatures.verify(key, &token)?;
+                return Ok(Some(token.claims));
+            }
+            Keys::Set(remote) => remote,
+        };
+        let Some(key) = remote.known(token.kid.as_deref(), token.algorithm)? else {
+            return Ok(None);
+        };
+        match self.signatures.verify(&key, &token) {
+            Ok(()) => Ok(Some(token.claims)),
+            // The issuer may have replaced the key and kept its id.
+            Err(_) if remote.may_fetch() => Ok(None),
+            Err(rejected) => Err(rejected.into()),
+        }
+    }
+
+    /// Fetches the key set, unless the last fetch was too recent, and verifies a token with it.
+    ///
+    /// # Errors
+    /// The token is invalid or cannot be verified.
+    pub async fn verify_anew(&self, text: &[u8]) -> Result<Claims, Refused> {
+        let token = self.read(text)?;
+        let Keys::Set(remote) = &self.keys else {
+            return Err(Rejected::Key.into());
+        };
+        let key = remote
+            .fetched(token.kid.as_deref(), token.algorithm)
+            .await?;
+        self.signatures.verify(&key, &token)?;
+        Ok(token.claims)
+    }
+
+    /// The claims are checked first, because verifying a signature and fetching a key set are expensive.
+    fn read<'t>(&self, text: &'t [u8]) -> Result<Token<'t>, Rejected> {
+        let token = Token::parse(text)?;
+        self.rules.check(&token.claims)?;
+        Ok(token)
+    }
+}

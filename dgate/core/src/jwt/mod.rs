@@ -1,0 +1,35 @@
+//! Verifies JSON Web Tokens (RFC 7519) for the plugin `jwt` and the Admin API. Floor 4.
+//!
+//! An [`Issuer`] verifies tokens with a single key or with the key set that the issuer publishes. For tokens that
+//! consumers sign, the caller selects the key: it parses a [`Token`], checks the claims with [`Rules`], and verifies the
+//! signature with [`Signatures`] and a [`Key`].
+//!
+//! ```
+//! use dgate_core::jwt::{Algorithm, Issuer, Key, Rules};
+//! use dgate_core::units::Duration;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() {
+//! let key = Key::secret(Algorithm::HS256, b"a secret of 32 bytes or some more");
+//! let rules = Rules::new(Duration::from_secs(60)).issuer("ann-key");
+//! let issuer = Issuer::with_key(rules, key.unwrap());
+//! let token = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhbm4ta2V5IiwiZXhwIjo0MTAyNDQ0ODAwfQ.\
+//!              dn5iIQy82Dej2gRcdldDA3aST4UXK_qoTfNNKM8YgKc";
+//! let claims = issuer.verify(token.as_bytes()).await.unwrap();
+//! assert_eq!(claims["iss"], "ann-key");
+//! # }
+//! ```
+
+mod algorithm;
+mod claims;
+mod issuer;
+mod key;
+mod remote;
+mod set;
+mod signatures;
+mod token;
+
+pub use algorithm::Algorithm;
+pub use claims::{Claims, Rules};
+pub use issuer::{Issuer, Refresh, Refused};
+pub use key::{Key, KeyError, algorithm_of, check};
+pub use signatures::Signatures;
+pub use token::{Rejected, Token};

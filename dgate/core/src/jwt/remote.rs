@@ -1,0 +1,278 @@
+//! Fetches the key set of an issuer: for the first token, when the set is old, and when a token has an unknown key id.
+//! Clients choose the key ids in tokens, so there is one fetch at a time, with a minimum interval.
+
+use super::algorithm::Algorithm;
+use super::issuer::{Refresh, Refused};
+use super::key::Key;
+use super::set::{Found, KeySet};
+use super::token::Rejected;
+use crate::body::Body;
+use crate::upstream::Upstream;
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use http::{HeaderMap, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited};
+use parking_lot::Mutex;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+/// Maximum duration of a fetch, and of the time that a request waits for it.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum time for which an issuer counts as unavailable after a failed fetch. It is longer than the next fetch.
+const AWAY: Duration = Duration::from_secs(10);
+/// A set of a hundred RSA keys has 100 KiB.
+const MAX_SIZE: usize = 512 * 1024;
+
+/// The key set at a URL. Dropping it cancels a running fetch.
+pub(super) struct Remote(Arc<Shared>);
+
+struct Shared {
+    client: Upstream,
+    target: Uri,
+    /// The URL for the log, without the query, which may contain a secret.
+    name: String,
+    algorithms: Vec<Algorithm>,
+    refresh: Refresh,
+    known: ArcSwapOption<Known>,
+    flight: Mutex<Flight>,
+    /// Notifies waiting requests of the end of a fetch.
+    ended: watch::Sender<()>,
+}
+
+#[derive(Clone)]
+struct Known {
+    keys: Arc<KeySet>,
+    /// The text of the set. If it is unchanged, the keys stay the same objects, and the verified signatures stay cached.
+    text: Bytes,
+    /// The time of the fetch.
+    since: Instant,
+    /// The time of the last failed fetch after that.
+    failed: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Flight {
+    began: Option<Instant>,
+    task: Option<AbortHandle>,
+}
+
+impl Flight {
+    fn under_way(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| !task.is_finished())
+    }
+
+    fn may_begin(&self, refresh: Refresh) -> bool {
+        self.began.is_none_or(|at| at.elapsed() >= refresh.apart)
+    }
+}
+
+impl Remote {
+    /// The key set at a URL, which is not fetched yet.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub(super) fn new(
+        url: &str,
+        algorithms: Vec<Algorithm>,
+        refresh: Refresh,
+    ) -> Result<Self, String> {
+        let uri: Uri = url.parse().map_err(|_| "invalid URL".to_owned())?;
+        let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
+            return Err("expected a URL with scheme and host: https://…".to_owned());
+        };
+        let client = Upstream::builder()
+            .endpoint(format!("{scheme}://{authority}"))
+            .build()
+            .map_err(|error| error.to_string())?;
+        let target = uri.path_and_query().map_or("/", |path| path.as_str());
+        Ok(Self(Arc::new(Shared {
+            client,
+            target: target.parse().map_err(|_| "invalid URL".to_owned())?,
+            name: format!("{scheme}://{authority}{}", uri.path()),
+            algorithms,
+            refresh,
+            known: ArcSwapOption::empty(),
+            flight: Mutex::default(),
+            ended: watch::Sender::new(()),
+        })))
+    }
+
+    /// Finds the key for a token with this key id and algorithm. Returns `None` if the set has to be fetched first.
+    pub(super) fn known(
+        &self,
+        kid: Option<&str>,
+        algorithm: Algorithm,
+    ) -> Result<Option<Arc<Key>>, Refused> {
+        let shared = &self.0;
+        if !shared.algorithms.contains(&algorithm) {
+            return Err(Rejected::Algorithm.into());
+        }
+        let known = shared.known.load();
+        let Some(known) = &*known else {
+            return Ok(None);
+        };
+        let age = known.since.elapsed();
+        if age >= shared.refresh.age {
+            shared.refresh();
+        }
+        // A key that the issuer has removed is rejected after twice the refresh time, even with few requests. While the
+        // issuer is unavailable, requests do not wait for it.
+        let away = known
+            .failed
+            .is_some_and(|at| at.elapsed() < shared.refresh.age.max(AWAY));
+        Ok(match known.keys.find(kid, algorithm) {
+            Found::Key(key) if age < 2 * shared.refresh.age || away => Some(key.clone()),
+            _ => None,
+        })
+    }
+
+    /// Whether a fetch is running or can start now.
+    pub(super) fn may_fetch(&self) -> bool {
+        let flight = self.0.flight.lock();
+        flight.under_way() || flight.may_begin(self.0.refresh)
+    }
+
+    /// Fetches the set again, unless the last fetch was too recent, and finds the key.
+    pub(super) async fn fetched(
+        &self,
+        kid: Option<&str>,
+        algorithm: Algorithm,
+    ) -> Result<Arc<Key>, Refused> {
+        let shared = &self.0;
+        if let Some(mut ended) = shared.fetch() {
+            // After a timeout, the present set is used.
+            let _ = tokio::time::timeout(TIMEOUT, ended.changed()).await;
+        }
+        // While the issuer is unavailable, the old keys stay in use.
+        match &*shared.known.load() {
+            None => Err(Refused::Unavailable),
+            Some(known) => match known.keys.find(kid, algorithm) {
+                Found::Key(key) => Ok(key.clone()),
+                Found::Unfit | Found::Unknown => Err(Rejected::Key.into()),
+            },
+        }
+    }
+}
+
+impl Drop for Remote {
+    fn drop(&mut self) {
+        if let Some(task) = self.0.flight.lock().task.take() {
+            task.abort();
+        }
+    }
+}
+
+impl Shared {
+    /// Starts a fetch in the background. If another request holds the lock, that request starts it.
+    fn refresh(self: &Arc<Self>) {
+        if let Some(mut flight) = self.flight.try_lock() {
+            drop(self.begin(&mut flight));
+        }
+    }
+
+    /// Starts a fetch unless one is running. Returns `None` if the last one was too recent.
+    fn fetch(self: &Arc<Self>) -> Option<watch::Receiver<()>> {
+        self.begin(&mut self.flight.lock())
+    }
+
+    /// A fetch is a separate task, because the request that started it may be cancelled while others wait.
+    fn begin(self: &Arc<Self>, flight: &mut Flight) -> Option<watch::Receiver<()>> {
+        if flight.under_way() {
+            return Some(self.ended.subscribe());
+        }
+        if !flight.may_begin(self.refresh) {
+            return None;
+        }
+        let receiver = self.ended.subscribe();
+        flight.began = Some(Instant::now());
+        let shared = self.clone();
+        let task = tokio::spawn(async move {
+            let asked = tokio::time::timeout(TIMEOUT, shared.ask()).await;
+            let jwks_uri = &*shared.name;
+            let asked = asked.unwrap_or_else(|_| Err("it took longer than 5 s".to_owned()));
+            match asked {
+                Ok((text, keys)) => {
+                    match keys.len() {
+                        0 => tracing::warn!(
+                            jwks_uri,
+                            "a key set has no key for signatures by the accepted algorithms"
+                        ),
+                        keys => tracing::debug!(jwks_uri, keys, "fetched a key set"),
+                    }
+                    let known = Known {
+                        keys,
+                        text,
+                        since: Instant::now(),
+                        failed: None,
+                    };
+                    shared.known.store(Some(Arc::new(known)));
+                }
+                Err(error) => {
+                    tracing::warn!(jwks_uri, error, "a key set cannot be fetched");
+                    let old = shared.known.load_full();
+                    if let Some(mut known) = old.map(Arc::unwrap_or_clone) {
+                        known.failed = Some(Instant::now());
+                        shared.known.store(Some(Arc::new(known)));
+                    }
+                }
+            }
+            // Under the lock, because requests that saw the task wait for this notification.
+            let mut flight = shared.flight.lock();
+            flight.task = None;
+            shared.ended.send_replace(());
+        });
+        flight.task = Some(task.abort_handle());
+        Some(receiver)
+    }
+
+    async fn ask(&self) -> Result<(Bytes, Arc<KeySet>), String> {
+        let request = Request::get(self.target.clone())
+            .header(header::ACCEPT, "application/jwk-set+json, application/json")
+            // Without this header, a server can choose any coding (RFC 9110 §12.5.3).
+            .header(header::ACCEPT_ENCODING, "identity")
+            .header(
+                header::USER_AGENT,
+                concat!("dgate/", env!("CARGO_PKG_VERSION")),
+            )
+            .body(Body::empty())
+            .map_err(|error| error.to_string())?;
+        let answer = self.client.clone().pipeline().answer(request).await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        if answer.status() != StatusCode::OK {
+            return Err(format!("status {}", answer.status()));
+        }
+        let (head, body) = answer.into_parts();
+        let body = Limited::new(body, MAX_SIZE).collect().await;
+        let body = body.map_err(|error| error.to_string())?.to_bytes();
+        let body = decompressed(&head.headers, body)?;
+        let keys = match &*self.known.load() {
+            Some(known) if known.text == body => known.keys.clone(),
+            _ => Arc::new(KeySet::parse(&body, &self.algorithms)?),
+        };
+        Ok((body, keys))
+    }
+}
+
+/// Decompresses a key set. Object stores send a file as it was uploaded, whatever the request accepts.
+fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
+    let Some(coding) = headers.get(header::CONTENT_ENCODING) else {
+        return Ok(body);
+    };
+    let decoder: &mut dyn Read = match &*coding.as_bytes().to_ascii_lowercase() {
+        b"" | b"identity" => return Ok(body.clone()),
+        b"gzip" | b"x-gzip" => &mut MultiGzDecoder::new(&*body),
+        b"deflate" => &mut ZlibDecoder::new(&*body),
+        _ => return Err(format!("unsupported Content-Encoding {coding:?}")),
+    };
+    let mut text = Vec::new();
+    match decoder.take(MAX_SIZE as u64 + 1).read_to_end(&mut text) {
+        Ok(..=MAX_SIZE) => Ok(text.into()),
+        Ok(_) => Err(format!("it is larger than {} KiB", MAX_SIZE / 1024)),
+        Err(error) => Err(format!("it cannot be decompressed: {error}")),
+    }
+}

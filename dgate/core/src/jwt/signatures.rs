@@ -1,0 +1,77 @@
+//! Verifies signatures, and caches parsed keys and valid signatures. Clients send the same token with many requests, and
+//! verifying an ECDSA signature takes fifty times as long as hashing a token.
+
+use super::key::{self, Key};
+use super::token::{Rejected, Token};
+use crate::consumer::JwtCredential;
+use aws_lc_rs::digest::{Context, SHA256};
+use moka::sync::Cache;
+use std::sync::Arc;
+
+/// Each cached public key has some kilobytes.
+const MAX_KEYS: u64 = 1024;
+/// Each cached signature has 100 bytes, so the cache has 1 MiB at most.
+const MAX_TOKENS: u64 = 8192;
+
+/// Verifies signatures. Its caches have a fixed maximum size.
+pub struct Signatures {
+    /// By the algorithm and the text of the key, so a changed credential has another entry.
+    keys: Cache<(String, String), Arc<Key>>,
+    /// The SHA-256 of the id of a key and the text of a token. This caches valid signatures only: the claims are checked for
+    /// each request, and the signatures of a removed key are never looked up again.
+    tokens: Cache<[u8; 32], ()>,
+}
+
+impl Default for Signatures {
+    fn default() -> Self {
+        Self {
+            keys: Cache::new(MAX_KEYS),
+            tokens: Cache::new(MAX_TOKENS),
+        }
+    }
+}
+
+impl Signatures {
+    /// The key of a credential. `None` if the credential is invalid, which [`check`](super::check) reports.
+    pub fn key(&self, credential: &JwtCredential) -> Option<Arc<Key>> {
+        let Some(pem) = &credential.public_key else {
+            // A shared secret is not parsed.
+            return key::key_of(credential).ok().map(Arc::new);
+        };
+        let algorithm = credential.algorithm.clone().unwrap_or_default();
+        let name = (algorithm, pem.clone());
+        if let Some(known) = self.keys.get(&name) {
+            return Some(known);
+        }
+        let made = Arc::new(key::key_of(credential).ok()?);
+        self.keys.insert(name, made.clone());
+        Some(made)
+    }
+
+    /// Verifies the signature of a token.
+    ///
+    /// # Errors
+    /// The signature is invalid, or has another algorithm than the key.
+    pub fn verify(&self, key: &Key, token: &Token<'_>) -> Result<(), Rejected> {
+        let verified = || match key.verifies(token.message, &token.signature) {
+            true if key.algorithm() == token.algorithm => Ok(()),
+            _ => Err(Rejected::Signature),
+        };
+        if key.algorithm().is_symmetric() {
+            return verified(); // as fast as the hash
+        }
+        let mut hash = Context::new(&SHA256);
+        hash.update(&key.id().to_be_bytes());
+        hash.update(token.text);
+        let Ok(name) = <[u8; 32]>::try_from(hash.finish().as_ref()) else {
+            return verified();
+        };
+        // Unlike `contains_key`, `get` counts as a use, so the cache keeps frequent entries.
+        if self.tokens.get(&name).is_some() {
+            return Ok(());
+        }
+        verified()?;
+        self.tokens.insert(name, ());
+        Ok(())
+    }
+}

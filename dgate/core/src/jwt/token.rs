@@ -1,0 +1,169 @@
+//! Parses tokens (RFC 7519) in the compact form of RFC 7515. Tokens with several interpretations are rejected. Nothing in a
+//! parsed token is trustworthy before its signature is verified.
+
+use super::algorithm::Algorithm;
+use super::claims::Claims;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::{Map, Value};
+use std::fmt;
+
+/// The maximum size of a token. Issuers use less, and hashing this much takes some microseconds.
+const MAX_TOKEN: usize = 16 * 1024;
+
+/// The reason why a token is invalid.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejected {
+    /// The request has several tokens.
+    Several,
+    /// The format is invalid.
+    Malformed,
+    /// The token has more than 16 KiB.
+    TooLong,
+    /// The token has a duplicate name, which readers interpret differently.
+    Duplicate,
+    /// The token requires an extension (RFC 7515 §4.1.11).
+    Critical,
+    /// The algorithm is not accepted.
+    Algorithm,
+    /// There is no key for the token.
+    Key,
+    /// The signature does not match.
+    Signature,
+    /// The claim `exp` is missing.
+    NoExpiry,
+    /// The token has expired.
+    Expired,
+    /// The token is not valid yet (`nbf`).
+    NotYet,
+    /// The issuer is not accepted (`iss`).
+    Issuer,
+    /// The token is for another audience (`aud`).
+    Audience,
+}
+
+impl Rejected {
+    /// The message for clients. It contains nothing of keys and tokens, and only characters that are valid in
+    /// `error_description` (RFC 6750 §3).
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Several => "there is more than one Authorization header",
+            Self::Malformed => "the token is malformed",
+            Self::TooLong => "the token is longer than 16 KiB",
+            Self::Duplicate => "the token names a claim or a header parameter twice",
+            Self::Critical => "the token needs an extension that is not known (crit)",
+            Self::Algorithm => "the algorithm of the token is not accepted",
+            Self::Key => "no key is known for the token",
+            Self::Signature => "the signature of the token does not match",
+            Self::NoExpiry => "the token has no exp",
+            Self::Expired => "the token has expired",
+            Self::NotYet => "the token is not valid yet",
+            Self::Issuer => "the issuer of the token is not accepted",
+            Self::Audience => "the token is meant for another audience",
+        }
+    }
+}
+
+/// A parsed token.
+pub struct Token<'t> {
+    /// The algorithm in its header.
+    pub algorithm: Algorithm,
+    /// The key id in its header.
+    pub kid: Option<String>,
+    /// Its claims.
+    pub claims: Claims,
+    /// The complete text.
+    pub(super) text: &'t [u8],
+    /// The signed part of the text.
+    pub(super) message: &'t [u8],
+    pub(super) signature: Vec<u8>,
+}
+
+impl<'t> Token<'t> {
+    /// Parses a token.
+    ///
+    /// # Errors
+    /// The token is malformed, or requires an unknown algorithm or extension.
+    pub fn parse(text: &'t [u8]) -> Result<Self, Rejected> {
+        if text.len() > MAX_TOKEN {
+            return Err(Rejected::TooLong);
+        }
+        let mut parts = text.split(|byte| *byte == b'.');
+        let (Some(header), Some(claims), Some(signature), None) =
+            (parts.next(), parts.next(), parts.next(), parts.next())
+        else {
+            return Err(Rejected::Malformed);
+        };
+        let message = &text[..header.len() + 1 + claims.len()];
+        let mut header = object(header)?;
+        // No extension is supported (RFC 7515 §4.1.11).
+        if header.contains_key("crit") {
+            return Err(Rejected::Critical);
+        }
+        let Some(Value::String(algorithm)) = header.get("alg") else {
+            return Err(Rejected::Malformed);
+        };
+        let algorithm = Algorithm::named(algorithm).ok_or(Rejected::Algorithm)?;
+        let kid = match header.remove("kid") {
+            None => None,
+            Some(Value::String(kid)) => Some(kid),
+            Some(_) => return Err(Rejected::Malformed),
+        };
+        Ok(Self {
+            algorithm,
+            kid,
+            claims: object(claims)?,
+            text,
+            message,
+            signature: decoded(signature)?,
+        })
+    }
+
+    /// A claim, if it is a string.
+    pub fn claim(&self, name: &str) -> Option<&str> {
+        self.claims.get(name)?.as_str()
+    }
+}
+
+/// Decodes base64url without padding (RFC 7515 §2). Unused bits must be zero.
+fn decoded(part: &[u8]) -> Result<Vec<u8>, Rejected> {
+    URL_SAFE_NO_PAD
+        .decode(part)
+        .map_err(|_| Rejected::Malformed)
+}
+
+fn object(part: &[u8]) -> Result<Claims, Rejected> {
+    match serde_json::from_slice(&decoded(part)?) {
+        Ok(Object { twice: true, .. }) => Err(Rejected::Duplicate),
+        Ok(Object { members, .. }) => Ok(members),
+        Err(_) => Err(Rejected::Malformed),
+    }
+}
+
+/// A JSON object that reports duplicate names, because readers disagree on which member is valid.
+struct Object {
+    members: Claims,
+    twice: bool,
+}
+
+impl<'de> Deserialize<'de> for Object {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Members;
+        impl<'de> Visitor<'de> for Members {
+            type Value = Object;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object, A::Error> {
+                let (mut members, mut twice) = (Map::new(), false);
+                while let Some((name, value)) = map.next_entry::<String, Value>()? {
+                    twice |= members.insert(name, value).is_some();
+                }
+                Ok(Object { members, twice })
+            }
+        }
+        deserializer.deserialize_map(Members)
+    }
+}

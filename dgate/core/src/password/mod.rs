@@ -1,0 +1,115 @@
+//! Hashes and verifies passwords. Floor 1.
+//!
+//! Both take 20 ms of CPU time and more by design, so they must not run on worker threads. A [`Verifier`] verifies the
+//! passwords of requests on separate threads.
+//!
+//! ```
+//! use dgate_core::password;
+//! let hash = password::hash("open sesame").expect("random numbers and 19 MiB of memory");
+//! assert!(hash.starts_with("$argon2id$") && password::fits("open sesame", &hash));
+//! assert!(!password::fits("open", &hash));
+//! ```
+
+mod verifier;
+
+pub use verifier::{Limits, Verdict, Verifier};
+
+use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+
+/// Hashes a password with argon2id and the parameters that OWASP recommends: 19 MiB and two rounds. Returns `None` if the
+/// system has no random numbers or no memory.
+pub fn hash(password: &str) -> Option<String> {
+    let mut salt = [0; 16];
+    getrandom::fill(&mut salt).ok()?;
+    let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
+    Some(hash.ok()?.to_string())
+}
+
+/// Whether a password matches a hash of argon2 or bcrypt.
+pub fn fits(password: &str, hash: &str) -> bool {
+    if hash.starts_with("$argon2") {
+        PasswordHash::new(hash).is_ok_and(|hash| {
+            Argon2::default()
+                .verify_password(password.as_bytes(), &hash)
+                .is_ok()
+        })
+    } else {
+        bcrypt::verify(password, hash).unwrap_or(false)
+    }
+}
+
+/// Checks the format of a hash.
+///
+/// # Errors
+/// The hash is invalid.
+pub fn check(hash: &str) -> Result<(), &'static str> {
+    let argon2 = hash.starts_with("$argon2");
+    let sound = match argon2 {
+        true => PasswordHash::new(hash).is_ok_and(|hash| argon2::Params::try_from(&hash).is_ok()),
+        false => hash.parse::<bcrypt::HashParts>().is_ok(),
+    };
+    match (sound, argon2) {
+        (true, _) => Ok(()),
+        (false, true) => Err("invalid argon2id hash"),
+        (false, false) => Err("invalid bcrypt hash"),
+    }
+}
+
+/// Decodes the user name and the password after `Basic` in a header (RFC 7617).
+pub fn of_header(credentials: &[u8]) -> Option<(String, String)> {
+    let text = String::from_utf8(STANDARD.decode(credentials).ok()?).ok()?;
+    let (name, password) = text.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// Computes digests by which a cache can recognise passwords. They use a random key, so the content of the cache does not
+/// help to guess passwords.
+#[derive(Clone)]
+pub struct Digests(Hmac<Sha256>);
+
+impl Default for Digests {
+    fn default() -> Self {
+        let mut key = [0; 32];
+        // Without random numbers, verification still works.
+        let _ = getrandom::fill(&mut key);
+        Self(Hmac::new_from_slice(&key).expect("HMAC takes keys of any length"))
+    }
+}
+
+impl Digests {
+    /// The digest of some texts, such as a hash and a password. Only the last text can contain a NUL.
+    pub fn of(&self, texts: &[&str]) -> [u8; 32] {
+        let mut digest = self.0.clone();
+        for (at, text) in texts.iter().enumerate() {
+            if at > 0 {
+                digest.update(&[0]);
+            }
+            digest.update(text.as_bytes());
+        }
+        digest.finalize().into_bytes().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verifies_argon2_and_bcrypt_hashes() {
+        let cheap = argon2::Params::new(8, 1, 1, None).unwrap();
+        let argon2 = Argon2::new(Default::default(), Default::default(), cheap);
+        let argon2 = argon2.hash_password_with_salt(b"open sesame", b"salt of tests");
+        let argon2 = argon2.unwrap().to_string();
+        let bcrypt = bcrypt::hash("open sesame", 4).unwrap();
+        for hash in [&argon2, &bcrypt] {
+            assert!(fits("open sesame", hash) && !fits("open", hash), "{hash}");
+            assert_eq!(check(hash), Ok(()));
+            assert!(check(&hash[..20]).is_err());
+        }
+        assert!(!fits("open sesame", "open sesame") && !fits("", ""));
+    }
+}

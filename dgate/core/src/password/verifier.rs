@@ -1,0 +1,242 @@
+//! Verifies the passwords of requests on separate threads, with a queue, and caches correct passwords for a minute.
+
+use super::{Digests, fits};
+use futures_util::FutureExt;
+use moka::future::Cache;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Time for which a correct password is cached.
+const KNOWN: Duration = Duration::from_secs(60);
+/// Maximum number of cached passwords: 10 MB.
+const REMEMBERED: u64 = 65_536;
+/// Maximum waiting time. With the slowest hashes, the queue would take longer than clients wait.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Limits the number of verifications, because password guessing must not use all cores.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Concurrent verifications.
+    pub at_once: usize,
+    /// Requests in the queue. Each one waits for 5 s at most.
+    pub waiting: usize,
+    /// Requests of one client in the queue, so that one client cannot fill it.
+    pub of_one: usize,
+}
+
+/// The result of a verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The password is correct.
+    Right,
+    /// The password is wrong.
+    Wrong,
+    /// The queue is full, or the waiting time was exceeded.
+    Busy,
+}
+
+/// The digest of a hash and a password.
+type Tag = [u8; 32];
+
+/// Verifies passwords.
+pub struct Verifier {
+    digests: Digests,
+    right: Cache<Tag, ()>,
+    turns: Arc<Semaphore>,
+    waiting: Semaphore,
+    of_one: usize,
+    /// The number of requests of each client in the queue.
+    of_clients: Mutex<HashMap<u128, usize>>,
+}
+
+/// A request of a client in the queue.
+struct Place<'a> {
+    verifier: &'a Verifier,
+    client: u128,
+}
+
+impl<'a> Place<'a> {
+    fn take(verifier: &'a Verifier, client: u128) -> Option<Self> {
+        let mut all = verifier.of_clients.lock();
+        let taken = all.entry(client).or_default();
+        if *taken >= verifier.of_one {
+            return None;
+        }
+        *taken += 1;
+        Some(Self { verifier, client })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut all = self.verifier.of_clients.lock();
+        if let Some(taken) = all.get_mut(&self.client) {
+            *taken -= 1;
+            if *taken == 0 {
+                all.remove(&self.client);
+            }
+        }
+    }
+}
+
+impl Verifier {
+    /// A verifier with an empty cache.
+    pub fn new(limits: Limits) -> Self {
+        Self {
+            digests: Digests::default(),
+            right: Cache::builder()
+                .max_capacity(REMEMBERED)
+                .time_to_live(KNOWN)
+                .build(),
+            turns: Arc::new(Semaphore::new(limits.at_once)),
+            waiting: Semaphore::new(limits.waiting),
+            of_one: limits.of_one,
+            of_clients: Mutex::default(),
+        }
+    }
+
+    /// Whether the cache has this password for this hash.
+    pub fn is_known(&self, hash: &str, password: &str) -> bool {
+        let tag = self.digests.of(&[hash, password]);
+        // The future of `get` is ready at once.
+        self.right.get(&tag).now_or_never().flatten().is_some()
+    }
+
+    /// Verifies a password. `exists` is false for unknown users, with the hash of any other user: this takes as long, and the
+    /// result is never `Right`. `client` identifies the client for the limit of the queue.
+    pub async fn verify(
+        &self,
+        hash: &str,
+        password: String,
+        exists: bool,
+        client: u128,
+    ) -> Verdict {
+        let tag = match exists {
+            true => self.digests.of(&[hash, &password]),
+            false => self.digests.of(&["nobody", hash, &password]),
+        };
+        // Concurrent requests with the same password share one verification. Only correct passwords are cached.
+        let known = self.right.try_get_with(tag, async {
+            match self.work(hash, password, client).await {
+                Verdict::Right if exists => Ok(()),
+                Verdict::Busy => Err(Verdict::Busy),
+                _ => Err(Verdict::Wrong),
+            }
+        });
+        match known.await {
+            Ok(()) => Verdict::Right,
+            Err(why) => *why,
+        }
+    }
+
+    async fn work(&self, hash: &str, password: String, client: u128) -> Verdict {
+        let (Some(_of_client), Ok(_waiting)) =
+            (Place::take(self, client), self.waiting.try_acquire())
+        else {
+            return Verdict::Busy;
+        };
+        let turn = tokio::time::timeout(PATIENCE, self.turns.clone().acquire_owned()).await;
+        let Ok(Ok(turn)) = turn else {
+            return Verdict::Busy;
+        };
+        let hash = hash.to_owned();
+        let right = tokio::task::spawn_blocking(move || {
+            // Held until the verification ends, even if the request is cancelled.
+            let _turn = turn;
+            fits(&password, &hash)
+        });
+        match right.await {
+            Ok(true) => Verdict::Right,
+            _ => Verdict::Wrong,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use argon2::{Argon2, PasswordHasher};
+    use std::sync::LazyLock;
+
+    const LIMITS: Limits = Limits {
+        at_once: 2,
+        waiting: 128,
+        of_one: 16,
+    };
+
+    /// A cheap hash of `open sesame`.
+    static HASH: LazyLock<String> = LazyLock::new(|| {
+        let cheap = argon2::Params::new(8, 1, 1, None).unwrap();
+        let argon2 = Argon2::new(Default::default(), Default::default(), cheap);
+        let hash = argon2.hash_password_with_salt(b"open sesame", b"salt of tests");
+        hash.unwrap().to_string()
+    });
+
+    #[tokio::test]
+    async fn caches_correct_passwords_only() {
+        let verifier = Verifier::new(LIMITS);
+        let verify = async |password: &str, exists| {
+            verifier.verify(&HASH, password.to_owned(), exists, 1).await
+        };
+        assert_eq!(verify("open sesame", true).await, Verdict::Right);
+        assert_eq!(verify("open", true).await, Verdict::Wrong);
+        // The correct password of another user is wrong, cached or not.
+        assert_eq!(verify("open sesame", false).await, Verdict::Wrong);
+        // With a full queue, only cached passwords pass.
+        let held = verifier
+            .waiting
+            .try_acquire_many(LIMITS.waiting as u32)
+            .unwrap();
+        assert_eq!(verify("open sesame", true).await, Verdict::Right);
+        for (password, exists) in [("open", true), ("open sesame", false)] {
+            assert_eq!(verify(password, exists).await, Verdict::Busy);
+        }
+        drop(held);
+        assert_eq!(verify("open", true).await, Verdict::Wrong);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_busy_after_the_maximum_waiting_time() {
+        let verifier = Verifier::new(LIMITS);
+        let all = verifier.turns.available_permits() as u32;
+        let held = verifier.turns.clone().acquire_many_owned(all).await;
+        let verdict = verifier
+            .verify(&HASH, "open sesame".to_owned(), true, 1)
+            .await;
+        assert_eq!(verdict, Verdict::Busy);
+        drop(held);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_client_cannot_fill_the_queue() {
+        let verifier = Verifier::new(LIMITS);
+        let all = verifier.turns.available_permits() as u32;
+        let held = verifier.turns.clone().acquire_many_owned(all).await;
+        let guess = |n: usize| verifier.verify(&HASH, format!("guess {n}"), true, 1);
+        let guesses = futures_util::future::join_all((0..2 * LIMITS.waiting).map(guess));
+        let of_another = async {
+            tokio::task::yield_now().await;
+            drop(held);
+            verifier
+                .verify(&HASH, "open sesame".to_owned(), true, 2)
+                .await
+        };
+        let (guesses, of_another) = futures_util::future::join(guesses, of_another).await;
+        assert_eq!(of_another, Verdict::Right);
+        let waited = guesses.iter().filter(|one| **one == Verdict::Wrong);
+        assert_eq!(waited.count(), LIMITS.of_one);
+        assert!(verifier.of_clients.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn requests_with_the_same_password_share_one_verification() {
+        let verifier = Verifier::new(LIMITS);
+        let crowd = (0..4 * LIMITS.waiting)
+            .map(|_| verifier.verify(&HASH, "open sesame".to_owned(), true, 1));
+        let verdicts = futures_util::future::join_all(crowd).await;
+        assert!(verdicts.iter().all(|verdict| *verdict == Verdict::Right));
+    }
+}

@@ -1,0 +1,69 @@
+//! The end of a stack. The `request_handler` of a module answers there, so that all layers have seen the request.
+//!
+//! A service that is given to a pipeline may be the end, or more layers around a [`Pipeline`](super::Pipeline) or an
+//! upstream. Its type does not tell which, but cloning it does: that clones the [`Marker`] of whatever is inside.
+
+use crate::body::{BoxError, BoxFuture, Request, Response};
+use crate::exchange::{Exchange, Extractors};
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
+thread_local! {
+    static CLONED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// A field of every service that makes sure that request handlers are called.
+pub(crate) struct Marker;
+
+impl Clone for Marker {
+    #[inline]
+    fn clone(&self) -> Self {
+        CLONED.set(true);
+        Self
+    }
+}
+
+/// Whether nothing in a service calls request handlers.
+pub(crate) fn is_end(service: &impl Clone) -> bool {
+    CLONED.set(false);
+    drop(service.clone());
+    !CLONED.get()
+}
+
+/// Calls the request handler that a module has recorded. Without one, the request continues.
+pub(crate) fn intercept(
+    req: Request,
+) -> ControlFlow<BoxFuture<Result<Response, BoxError>>, Request> {
+    match Exchange::of(&req).and_then(|ctx| Some((ctx.interceptor()?, ctx.clone()))) {
+        Some((interceptor, ctx)) => interceptor(ctx, req),
+        None => ControlFlow::Continue(req),
+    }
+}
+
+/// Whether a service is an axum handler without a router. A router finds its path parameters itself, and would get
+/// them twice. The name is used because handlers have many types, and may be inside of layers.
+pub(super) fn is_axum_handler<S>() -> bool {
+    let name = std::any::type_name::<S>();
+    name.contains("::MethodRouter") || name.contains("::HandlerService<")
+}
+
+/// Adds the extensions that tower and axum services expect from their server.
+pub(super) fn prepare(req: &mut Request, axum_handler: bool) {
+    let routed = Exchange::of(req).filter(|ctx| extractors(ctx).is_some());
+    if let Some(ctx) = routed.cloned()
+        && let Some(extractors) = extractors(&ctx)
+    {
+        extractors.prepare(&ctx, req, axum_handler);
+    }
+}
+
+fn extractors(ctx: &Exchange) -> Option<&dyn Extractors> {
+    Some(&**ctx.route()?.extractors.as_ref()?)
+}
+
+/// Lets a service accept an upgrade, such as a WebSocket.
+pub(super) fn offer_upgrade(req: &mut Request) {
+    if let Some(upgrade) = Exchange::of(req).and_then(Exchange::pending_upgrade) {
+        req.extensions_mut().insert(upgrade);
+    }
+}

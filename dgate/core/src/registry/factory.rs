@@ -1,0 +1,96 @@
+//! Creates plugins with a function of the program, which may be asynchronous.
+//!
+//! Configurations are compiled synchronously, sometimes without a runtime. The functions therefore share a runtime of
+//! their own. It never ends, so the tasks and connections of a pool outlive the call that created them.
+
+use crate::body::BoxError;
+use crate::error::catch_panic;
+use crate::plugin::{Plugin, Setup};
+use std::marker::PhantomData;
+use std::sync::LazyLock;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle};
+
+/// Time limit for an asynchronous function. Other configuration changes wait for it.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A function that creates the plugin `P`. Implemented automatically, and `M` is inferred.
+#[diagnostic::on_unimplemented(
+    message = "this function does not create the plugin `{P}`",
+    note = "write `|config, setup| Ok(plugin)` or `|config, setup| async move {{ Ok(plugin) }}`; errors are `BoxError`"
+)]
+pub trait Factory<P: Plugin, M: Mode>:
+    Fn(P::Config, &Setup) -> M::Output + Send + Sync + 'static
+{
+    /// Calls the function and waits for its result.
+    #[doc(hidden)]
+    fn create(&self, config: P::Config, setup: &Setup) -> Result<P, BoxError>;
+}
+
+/// What a [`Factory`] returns: [`Immediate`] or [`Awaited`].
+pub trait Mode {
+    /// The return type.
+    type Output;
+}
+
+/// The mode of a function that returns the plugin.
+pub struct Immediate<P>(PhantomData<P>);
+
+/// The mode of a function that returns a future.
+pub struct Awaited<F>(PhantomData<F>);
+
+impl<P> Mode for Immediate<P> {
+    type Output = Result<P, BoxError>;
+}
+
+impl<F> Mode for Awaited<F> {
+    type Output = F;
+}
+
+impl<P: Plugin, F> Factory<P, Immediate<P>> for F
+where
+    F: Fn(P::Config, &Setup) -> Result<P, BoxError> + Send + Sync + 'static,
+{
+    fn create(&self, config: P::Config, setup: &Setup) -> Result<P, BoxError> {
+        let _within = runtime()?.enter();
+        catch_panic(|| self(config, setup))?
+    }
+}
+
+impl<P: Plugin, F, Fut> Factory<P, Awaited<Fut>> for F
+where
+    F: Fn(P::Config, &Setup) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<P, BoxError>> + Send + 'static,
+{
+    fn create(&self, config: P::Config, setup: &Setup) -> Result<P, BoxError> {
+        let _within = runtime()?.enter();
+        let (done, result) = channel();
+        let creating = catch_panic(|| self(config, setup))?;
+        let task = tokio::spawn(async move {
+            let created = creating.await;
+            // After the timeout, nobody waits.
+            let _ = done.send(created);
+        });
+        result.recv_timeout(TIMEOUT).unwrap_or_else(|error| {
+            task.abort();
+            Err(match error {
+                RecvTimeoutError::Timeout => format!("not created within {TIMEOUT:?}").into(),
+                RecvTimeoutError::Disconnected => "the function that creates it panicked".into(),
+            })
+        })
+    }
+}
+
+fn runtime() -> Result<&'static Handle, BoxError> {
+    static RUNTIME: LazyLock<std::io::Result<Handle>> = LazyLock::new(|| {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let thread = std::thread::Builder::new().name("dgate-plugins".to_owned());
+        thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        Ok(handle)
+    });
+    RUNTIME
+        .as_ref()
+        .map_err(|error| format!("cannot start a runtime: {error}").into())
+}

@@ -1,0 +1,128 @@
+//! The body of a response. It drives its connection, and returns it to the pool at the end.
+
+use super::super::client::{Around, Idle};
+use super::super::pool::Pools;
+use super::H1;
+use super::chunks::Chunks;
+use super::head::Framing;
+use crate::body::{Body, BoxError};
+use crate::error::{Error, ErrorKind};
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Frame, SizeHint};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::time::Instant;
+
+/// The body that follows a head which arrived at `now`.
+pub(super) fn new(mut h1: Box<H1>, framing: Framing, around: &Around<'_>, now: Instant) -> Body {
+    // Most bodies arrive together with the head.
+    if let Framing::Length(length) = framing
+        && length <= h1.unread.len() as u64
+    {
+        let data = h1.unread.split_to(length as usize);
+        h1.release(around.pools, now);
+        return if data.is_empty() {
+            Body::empty()
+        } else {
+            Body::from(data)
+        };
+    }
+    Body::new(Streamed {
+        h1: Some(h1),
+        pools: around.pools.clone(),
+        framing,
+        chunks: Chunks::default(),
+        last: None,
+        idle: Idle::new(around.idle),
+    })
+}
+
+struct Streamed {
+    /// `None` after the last data.
+    h1: Option<Box<H1>>,
+    pools: Arc<Pools>,
+    /// A length counts down.
+    framing: Framing,
+    chunks: Chunks,
+    /// The trailers or the error that follow the data.
+    last: Option<Box<Result<HeaderMap, Error>>>,
+    idle: Idle,
+}
+
+fn broken(cause: impl Into<BoxError>) -> Error {
+    Error::new(ErrorKind::UpstreamReset).with_cause(cause)
+}
+
+impl Streamed {
+    /// Takes the data of one read, which may be empty. `more` is the result of that read.
+    fn take(&mut self, mut h1: Box<H1>, more: Result<bool, Error>) -> Bytes {
+        let (data, ended) = match (more, &mut self.framing) {
+            (Err(error), _) => (Bytes::new(), Err(error)),
+            (Ok(more), Framing::Close) => (std::mem::take(&mut h1.unread), Ok(!more)),
+            (Ok(false), _) => (
+                Bytes::new(),
+                Err(broken("the connection closed before the end of the body")),
+            ),
+            (Ok(true), Framing::Length(left)) => {
+                let length = (*left).min(h1.unread.len() as u64);
+                *left -= length;
+                (h1.unread.split_to(length as usize), Ok(*left == 0))
+            }
+            (Ok(true), Framing::Chunks) => (
+                self.chunks.decode(&mut h1.unread),
+                self.chunks.has_ended().map_err(broken),
+            ),
+        };
+        match ended {
+            Ok(false) => self.h1 = Some(h1),
+            Ok(true) => {
+                let trailers = self.chunks.trailers().map_err(broken);
+                if trailers.is_ok() {
+                    h1.release(&self.pools, Instant::now());
+                }
+                self.last = trailers.transpose().map(Box::new);
+            }
+            Err(error) => self.last = Some(Box::new(Err(error))),
+        }
+        data
+    }
+}
+
+impl http_body::Body for Streamed {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        while let Some(mut h1) = self.h1.take() {
+            let Poll::Ready(more) = h1.poll_fill(cx) else {
+                self.h1 = Some(h1);
+                return self
+                    .idle
+                    .poll_waiting(cx)
+                    .map(|error| Some(Err(error.into())));
+            };
+            let data = self.take(h1, more);
+            if !data.is_empty() {
+                self.idle.moved();
+                return Poll::Ready(Some(Ok(Frame::data(data))));
+            }
+        }
+        Poll::Ready(self.last.take().map(|last| Ok(Frame::trailers((*last)?))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.framing == Framing::Length(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.framing {
+            Framing::Length(left) => SizeHint::with_exact(left),
+            _ => SizeHint::default(),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Reads into buffers of the thread. A connection has no buffer of its own, so a silent one takes little memory, and the
+//! few buffers in use stay in the processor's cache.
+
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, ReadBuf};
+
+/// Maximum size of one read.
+const SIZE: usize = 128 * 1024;
+/// Smaller reads are copied. Otherwise, code that collects a slow body would keep a whole buffer for each of them.
+pub(super) const COPIED: usize = SIZE / 4;
+/// Number of buffers that a thread keeps. Responses in progress hold their own.
+const KEPT: usize = 32;
+
+thread_local! { static FREE: RefCell<Vec<Box<[u8]>>> = const { RefCell::new(Vec::new()) }; }
+
+/// Reads once. The result is empty at the end of the stream.
+pub(super) fn poll_read(
+    stream: &mut (impl AsyncRead + Unpin),
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<Bytes>> {
+    let free = FREE.with_borrow_mut(Vec::pop);
+    let mut buffer = Borrowed {
+        bytes: free.unwrap_or_else(|| vec![0; SIZE].into()),
+        filled: 0,
+    };
+    let mut read = ReadBuf::new(&mut buffer.bytes);
+    ready!(Pin::new(stream).poll_read(cx, &mut read))?;
+    buffer.filled = read.filled().len();
+    Poll::Ready(Ok(match buffer.filled < COPIED {
+        true => Bytes::copy_from_slice(buffer.as_ref()),
+        false => Bytes::from_owner(buffer),
+    }))
+}
+
+/// A buffer that returns to [`FREE`].
+struct Borrowed {
+    bytes: Box<[u8]>,
+    filled: usize,
+}
+
+impl AsRef<[u8]> for Borrowed {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes[..self.filled]
+    }
+}
+
+impl Drop for Borrowed {
+    fn drop(&mut self) {
+        let bytes = std::mem::take(&mut self.bytes);
+        // The thread-local storage of an ending thread is already gone.
+        let _ = FREE.try_with(|free| {
+            let mut free = free.borrow_mut();
+            if free.len() < KEPT {
+                free.push(bytes);
+            }
+        });
+    }
+}

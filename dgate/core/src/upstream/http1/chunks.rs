@@ -1,0 +1,181 @@
+//! Decodes a chunked body (RFC 9112 §7.1). All chunks of one read become one frame, because each frame passes every
+//! wrapper of the body.
+
+use super::head;
+use crate::body::BoxError;
+use bytes::{Buf, Bytes};
+use http::HeaderMap;
+use httparse::Status;
+
+/// Maximum size in bytes of a chunk's size line, and of the trailers.
+const MAX_TEXT: usize = 64 * 1024;
+
+/// The position in a chunked body.
+#[derive(Default)]
+pub(super) struct Chunks {
+    next: Next,
+    /// An incomplete line, or the trailers so far.
+    text: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Next {
+    #[default]
+    Size,
+    Data(u64),
+    /// The line break behind the data.
+    Break,
+    Trailers,
+    End,
+    Invalid(&'static str),
+}
+
+impl Chunks {
+    /// Whether the body has ended. The data in front of an error was returned before.
+    pub(super) fn has_ended(&self) -> Result<bool, &'static str> {
+        match self.next {
+            Next::Invalid(reason) => Err(reason),
+            next => Ok(next == Next::End),
+        }
+    }
+
+    /// Returns the data in `input`, and leaves only the bytes behind the body there.
+    pub(super) fn decode(&mut self, input: &mut Bytes) -> Bytes {
+        // The data of a single chunk is not copied.
+        let (mut first, mut joined) = (Bytes::new(), Vec::new());
+        while !input.is_empty() && self.has_ended() == Ok(false) {
+            let Next::Data(left) = self.next else {
+                let end = input.iter().position(|b| *b == b'\n');
+                let length = end.map_or(input.len(), |at| at + 1);
+                self.take_text(&input[..length], end.is_some());
+                input.advance(length);
+                continue;
+            };
+            let length = left.min(input.len() as u64) as usize;
+            if first.is_empty() {
+                first = input.slice(..length);
+            } else {
+                if joined.is_empty() {
+                    joined.reserve(first.len() + input.len());
+                    joined.extend_from_slice(&first);
+                }
+                joined.extend_from_slice(&input[..length]);
+            }
+            input.advance(length);
+            self.next = match left - length as u64 {
+                0 => Next::Break,
+                left => Next::Data(left),
+            };
+        }
+        if joined.is_empty() {
+            first
+        } else {
+            joined.into()
+        }
+    }
+
+    /// Takes a line, or a part of one.
+    fn take_text(&mut self, piece: &[u8], complete: bool) {
+        let mut text = piece;
+        if self.text.len() + text.len() > MAX_TEXT {
+            self.next = Next::Invalid("a chunk extension or the trailers are too large");
+            return;
+        }
+        if !complete || !self.text.is_empty() || self.next == Next::Trailers {
+            self.text.extend_from_slice(text);
+            text = &self.text;
+        }
+        self.next = match self.next {
+            Next::Break if !b"\r\n".starts_with(text) => {
+                Next::Invalid("a chunk is longer than its size")
+            }
+            _ if !complete => return,
+            Next::Break => Next::Size,
+            Next::Trailers if !text.ends_with(b"\r\n") => {
+                Next::Invalid("invalid line break in the trailers")
+            }
+            Next::Trailers if text == b"\r\n" => Next::End,
+            Next::Trailers => {
+                if text.ends_with(b"\n\r\n") {
+                    self.next = Next::End;
+                }
+                return;
+            }
+            // httparse reads a line without digits as 0.
+            _ => match (
+                text[0].is_ascii_hexdigit(),
+                httparse::parse_chunk_size(text),
+            ) {
+                (true, Ok(Status::Complete((_, 0)))) => Next::Trailers,
+                (true, Ok(Status::Complete((_, size)))) => Next::Data(size),
+                _ => Next::Invalid("invalid chunk size"),
+            },
+        };
+        self.text.clear();
+    }
+
+    /// The trailers of a body that has ended, if it has some.
+    pub(super) fn trailers(&mut self) -> Result<Option<HeaderMap>, BoxError> {
+        if self.text.is_empty() {
+            return Ok(None);
+        }
+        let text = Bytes::from(std::mem::take(&mut self.text));
+        let count = text.split(|b| *b == b'\n').count();
+        let mut lines = vec![httparse::EMPTY_HEADER; count.min(head::MAX_HEADERS)];
+        match httparse::parse_headers(&text, &mut lines)? {
+            Status::Complete((_, lines)) => head::headers(&text, lines, 0).map(Some),
+            Status::Partial => Err("invalid trailers".into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the frames and the bytes behind the body.
+    fn decode(chunks: &mut Chunks, stream: &[u8], size: usize) -> (Vec<Bytes>, Vec<u8>) {
+        let (mut frames, mut rest) = (Vec::new(), Vec::new());
+        for mut input in stream.chunks(size).map(Bytes::copy_from_slice) {
+            frames.push(chunks.decode(&mut input));
+            rest.extend_from_slice(&input);
+        }
+        (frames, rest)
+    }
+
+    #[test]
+    fn decodes_pieces_of_any_size() {
+        let stream = b"3\r\none\r\n0A ;a=\"b\"\r\n\r\n0\r\n\r\ntwo\r\n1\r\n!\r\n000\r\nA: 1\r\nB: 2\r\n\r\nmore";
+        for size in 1..=stream.len() {
+            let mut chunks = Chunks::default();
+            let (frames, rest) = decode(&mut chunks, stream, size);
+            assert_eq!(frames.concat(), b"one\r\n0\r\n\r\ntwo!");
+            assert_eq!((chunks.has_ended(), &*rest), (Ok(true), &b"more"[..]));
+            assert_eq!(chunks.trailers().unwrap().unwrap()["b"], "2");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_chunks() {
+        let endless = format!("1;{}", "x".repeat(MAX_TEXT));
+        for stream in [
+            "\r\n\r\n",
+            ";a\r\n",
+            "-1\r\n",
+            "0x1\r\n",
+            "1\na",
+            "1;a\nb",
+            "1\r\nab",
+            "1\r\na\n",
+            "0\r\n\n",
+            "10000000000000000\r\n",
+            &endless,
+        ] {
+            for size in [1, stream.len()] {
+                let mut chunks = Chunks::default();
+                decode(&mut chunks, stream.as_bytes(), size);
+                assert!(chunks.has_ended().is_err(), "{stream:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Parses the head of a response, and finds out how its body ends (RFC 9112 §6.3).
+
+use super::super::client::MAX_HEAD;
+use super::super::forward::options;
+use super::buffer::COPIED;
+use crate::body::BoxError;
+use bytes::{Buf, Bytes};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use httparse::{Header, ParserConfig, Status};
+use hyper::ext::ReasonPhrase;
+use std::mem::MaybeUninit;
+
+/// Number of header lines that are parsed without an allocation.
+const USUAL_HEADERS: usize = 100;
+/// Maximum number of header lines.
+pub(super) const MAX_HEADERS: usize = 4096;
+
+/// How a body ends.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    Length(u64),
+    Chunks,
+    Close,
+}
+
+/// Collects a head from the bytes of a connection.
+#[derive(Default)]
+pub(super) struct HeadReader {
+    /// The start of a head that did not arrive in one read.
+    partial: Vec<u8>,
+}
+
+impl HeadReader {
+    /// Takes the next head from `input`, and leaves the bytes behind it there. `None` if it needs more input. The
+    /// header map gets room for at least `capacity` names.
+    pub(super) fn read(
+        &mut self,
+        input: &mut Bytes,
+        capacity: usize,
+    ) -> Result<Option<http::Response<()>>, BoxError> {
+        if !self.partial.is_empty() {
+            let from = self.partial.len().saturating_sub(2);
+            self.partial.extend_from_slice(&std::mem::take(input));
+            // Parsing after each read would take quadratic time.
+            let mut new = self.partial[from..].windows(2);
+            if self.partial.len() <= MAX_HEAD && !new.any(|two| two == b"\n\r" || two == b"\n\n") {
+                return Ok(None);
+            }
+            *input = std::mem::take(&mut self.partial).into();
+        }
+        let parsed = parse(
+            input,
+            &mut [const { MaybeUninit::uninit() }; USUAL_HEADERS],
+            capacity,
+        )?;
+        match parsed {
+            Some((head, length)) if length <= MAX_HEAD => {
+                input.advance(length);
+                Ok(Some(head))
+            }
+            None if input.len() <= MAX_HEAD => {
+                self.partial = std::mem::take(input).into();
+                Ok(None)
+            }
+            _ => Err(format!("the response head is larger than {MAX_HEAD} bytes").into()),
+        }
+    }
+}
+
+/// The head with its length in bytes, if it is complete.
+fn parse<'a>(
+    input: &'a Bytes,
+    lines: &mut [MaybeUninit<Header<'a>>],
+    capacity: usize,
+) -> Result<Option<(http::Response<()>, usize)>, BoxError> {
+    let room = lines.len();
+    let mut parsed = httparse::Response::new(&mut []);
+    let status = ParserConfig::default()
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .parse_response_with_uninit_headers(&mut parsed, input, lines);
+    let length = match status {
+        Ok(Status::Complete(length)) => length,
+        Ok(Status::Partial) => return Ok(None),
+        Err(httparse::Error::TooManyHeaders) if room < MAX_HEADERS => {
+            return parse(
+                input,
+                &mut vec![MaybeUninit::uninit(); MAX_HEADERS],
+                capacity,
+            );
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let mut head = http::Response::new(());
+    *head.status_mut() = StatusCode::from_u16(parsed.code.unwrap_or_default())?;
+    if parsed.version == Some(0) {
+        *head.version_mut() = Version::HTTP_10;
+    }
+    if parsed.reason != head.status().canonical_reason()
+        && let Some(Ok(reason)) = parsed
+            .reason
+            .map(|text| ReasonPhrase::try_from(text.as_bytes()))
+    {
+        head.extensions_mut().insert(reason);
+    }
+    *head.headers_mut() = headers(input, parsed.headers, capacity)?;
+    Ok(Some((head, length)))
+}
+
+/// Converts header lines that were parsed from `input`.
+pub(super) fn headers(
+    input: &Bytes,
+    lines: &[Header<'_>],
+    capacity: usize,
+) -> Result<HeaderMap, BoxError> {
+    let mut map = HeaderMap::try_with_capacity(capacity.max(lines.len() + 1))?;
+    for line in lines {
+        // A value that somebody stores must not keep a large buffer.
+        let value = match input.len() < COPIED {
+            true => HeaderValue::from_maybe_shared(input.slice_ref(line.value)),
+            false => HeaderValue::from_bytes(line.value),
+        };
+        let value = value.or_else(|_| HeaderValue::from_bytes(&unfolded(line.value)))?;
+        map.try_append(HeaderName::from_bytes(line.name.as_bytes())?, value)?;
+    }
+    Ok(map)
+}
+
+/// Joins the lines of a folded value (RFC 9112 §5.2).
+#[cold]
+fn unfolded(value: &[u8]) -> Vec<u8> {
+    let lines = value.split(|b| *b == b'\n').map(<[u8]>::trim_ascii);
+    lines.collect::<Vec<_>>().join(&b' ')
+}
+
+/// The framing of a final response, and whether the connection may be used again after it.
+pub(super) fn framing(
+    head: &http::Response<()>,
+    method: &Method,
+) -> Result<(Framing, bool), BoxError> {
+    let old = head.version() == Version::HTTP_10;
+    let (mut close, mut keep) = (false, !old);
+    let (mut length, mut invalid, mut codings) = (None, false, 0);
+    for (name, value) in head.headers() {
+        match *name {
+            header::CONNECTION => {
+                for option in options(value) {
+                    close |= option.eq_ignore_ascii_case(b"close");
+                    keep = keep || option.eq_ignore_ascii_case(b"keep-alive");
+                }
+            }
+            header::CONTENT_LENGTH => {
+                for this in options(value).map(number) {
+                    invalid |= this.is_none() || (length.is_some() && length != this);
+                    length = this;
+                }
+            }
+            // `forward::response` rejects all codings but `chunked`.
+            header::TRANSFER_ENCODING => codings += 1,
+            _ => {}
+        }
+    }
+    let status = head.status();
+    let (framing, sound) = match length {
+        // Some upstreams announce a body with 204, and send it.
+        _ if status == StatusCode::NO_CONTENT => (
+            Framing::Length(0),
+            codings == 0 && !invalid && length <= Some(0),
+        ),
+        _ if status == StatusCode::NOT_MODIFIED || method == Method::HEAD => {
+            (Framing::Length(0), true)
+        }
+        _ if method == Method::CONNECT && status.is_success() => (Framing::Length(0), false),
+        _ if codings > i32::from(!old) => return Err("invalid Transfer-Encoding header".into()),
+        _ if codings == 1 => (Framing::Chunks, length.is_none() && !invalid),
+        _ if invalid => return Err("invalid Content-Length header".into()),
+        Some(length) => (Framing::Length(length), true),
+        None => (Framing::Close, false),
+    };
+    Ok((framing, sound && keep && !close))
+}
+
+/// A length of at most 18 digits, without a sign.
+fn number(digits: &[u8]) -> Option<u64> {
+    let next = |sum: u64, digit: &u8| {
+        (digit.is_ascii_digit() && sum < 10u64.pow(17)).then(|| sum * 10 + u64::from(digit - b'0'))
+    };
+    digits
+        .iter()
+        .try_fold(0, next)
+        .filter(|_| !digits.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_heads_in_pieces_of_any_size() {
+        let stream = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 102 Processing\n\nHTTP/1.1 200 OK\r\nA:\r\n\r\n";
+        for size in 1..=stream.len() {
+            let (mut reader, mut found) = (HeadReader::default(), Vec::new());
+            for mut input in stream.chunks(size).map(Bytes::from_static) {
+                while !input.is_empty() {
+                    let head = reader.read(&mut input, 0).unwrap();
+                    found.extend(head.map(|head| (head.status().as_u16(), head.headers().len())));
+                }
+            }
+            assert_eq!(found, [(103, 1), (102, 0), (200, 1)], "{size}");
+        }
+    }
+
+    #[test]
+    fn finds_the_end_of_a_body() {
+        use Framing::{Chunks, Close, Length};
+        for (head, expected) in [
+            ("1.1 200 OK\nContent-Length: 007", Some((Length(7), true))),
+            (
+                "1.1 200 OK\nContent-Length: 1\nConnection: a, Close",
+                Some((Length(1), false)),
+            ),
+            ("1.0 200 OK\nContent-Length: 1", Some((Length(1), false))),
+            (
+                "1.0 200 OK\nContent-Length: 1\nConnection: keep-alive",
+                Some((Length(1), true)),
+            ),
+            ("1.1 200 OK", Some((Close, false))),
+            ("1.1 304 No\nContent-Length: 9", Some((Length(0), true))),
+            (
+                "1.1 200 OK\nContent-Length: 1\nTransfer-Encoding: chunked",
+                Some((Chunks, false)),
+            ),
+            ("1.0 200 OK\nTransfer-Encoding: chunked", None),
+            ("1.1 200 OK\nContent-Length: +1", None),
+            ("1.1 200 OK\nContent-Length:", None),
+            ("1.1 200 OK\nContent-Length: 1, 2", None),
+            ("1.1 200 OK\nContent-Length: 18446744073709551617", None),
+        ] {
+            let mut input = Bytes::from(format!("HTTP/{head}\n\n"));
+            let parsed = HeadReader::default().read(&mut input, 0).unwrap().unwrap();
+            assert_eq!(framing(&parsed, &Method::GET).ok(), expected, "{head}");
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The HTTP/1.1 client. `httparse` parses the heads, and this module frames the messages.
+//!
+//! A connection has no task and no buffers. The task of the request polls it: first [`send`] until the response head
+//! has arrived, then the response body. The rest of the request body is written meanwhile.
+
+mod body;
+mod buffer;
+mod chunks;
+mod head;
+mod request;
+
+use super::client::{Around, Failure, Sent};
+use super::connect::Stream;
+use super::owned::{Owner, asks_for_login};
+use super::pool::Pools;
+use super::{HeaderCase, advice};
+use crate::body::{Body, BoxError};
+use crate::error::{Error, ErrorKind};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use head::HeadReader;
+use http::StatusCode;
+use http::request::Parts;
+use request::{SendError, Sending};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+/// An HTTP/1.1 connection.
+pub(super) struct H1 {
+    stream: Stream,
+    /// Set until the whole request is written.
+    sending: Option<Sending>,
+    /// The error of a write. An upstream may have responded before it closed the connection, so reading goes on.
+    broken: Option<io::Error>,
+    /// Bytes that were read, but not used yet.
+    unread: Bytes,
+    pub(super) owner: Owner,
+    /// Since when it is idle.
+    pub(super) rested: Instant,
+}
+
+impl H1 {
+    pub(super) fn new(stream: Stream) -> Box<Self> {
+        Box::new(Self {
+            stream,
+            sending: None,
+            broken: None,
+            unread: Bytes::new(),
+            owner: Owner::Anyone,
+            rested: Instant::now(),
+        })
+    }
+
+    /// Whether an idle connection is open and silent, as far as the runtime knows. `ask` makes a system call too,
+    /// because a busy worker polls for I/O only every few dozen tasks.
+    pub(super) fn is_usable(&mut self, ask: bool) -> bool {
+        let read =
+            poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0])));
+        // A task that has used up its budget would take every connection for silent.
+        let silent = tokio::task::unconstrained(read).now_or_never().is_none();
+        silent && !(ask && self.stream.closed())
+    }
+
+    /// Unless there are unread bytes, writes as much of the request as possible and reads. Returns false at the end of
+    /// the stream.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, Error>> {
+        let reset = |error| Error::new(ErrorKind::UpstreamReset).with_cause(error);
+        if self.unread.is_empty()
+            && self.broken.is_none()
+            && let Some(sending) = &mut self.sending
+        {
+            match sending.poll(&mut self.stream, cx) {
+                Poll::Pending => {}
+                Poll::Ready(Ok(())) => self.sending = None,
+                Poll::Ready(Err(SendError::Body(error))) => return Poll::Ready(Err(error)),
+                Poll::Ready(Err(SendError::Connection(error))) if is_gone(&error) => {
+                    self.broken = Some(error)
+                }
+                Poll::Ready(Err(SendError::Connection(error))) => {
+                    return Poll::Ready(Err(reset(error)));
+                }
+            }
+        }
+        if self.unread.is_empty() {
+            // An empty slice still holds its buffer.
+            self.unread = Bytes::new();
+            match ready!(buffer::poll_read(&mut self.stream, cx)) {
+                Ok(bytes) if !bytes.is_empty() => self.unread = bytes,
+                end => {
+                    let error = self.broken.take().or(end.err());
+                    return Poll::Ready(error.map_or(Ok(false), |error| Err(reset(error))));
+                }
+            }
+        }
+        Poll::Ready(Ok(true))
+    }
+
+    /// Returns the connection to the pool after a response, if both messages are complete and nothing has followed.
+    fn release(mut self: Box<Self>, pools: &Arc<Pools>, now: Instant) {
+        if self.sending.is_some() || !std::mem::take(&mut self.unread).is_empty() {
+            return;
+        }
+        match self.owner {
+            // TLS servers log an error if a connection ends without an alert.
+            Owner::Nobody => drop(
+                Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop())),
+            ),
+            _ => pools.put(self, now),
+        }
+    }
+}
+
+/// Whether the connection has failed, so that reads end too.
+fn is_gone(error: &io::Error) -> bool {
+    use io::ErrorKind::*;
+    matches!(
+        error.kind(),
+        BrokenPipe
+            | ConnectionReset
+            | ConnectionAborted
+            | NotConnected
+            | TimedOut
+            | HostUnreachable
+            | NetworkUnreachable
+    )
+}
+
+/// Sends a request, and waits for the head of the final response.
+pub(super) fn send<'a>(
+    mut h1: Box<H1>,
+    head: &Parts,
+    body: Body,
+    around: Around<'a>,
+) -> impl Future<Output = Result<Sent, Failure>> + Send + use<'a> {
+    let title = around.rules.header_case == HeaderCase::Title;
+    h1.sending = Some(Sending::new(head, body, title));
+    // The server uses the header map of the response again for the client's next request.
+    let (method, capacity) = (head.method.clone(), head.headers.len());
+    let invalid = |cause: BoxError| Error::new(ErrorKind::UpstreamProtocol).with_cause(cause);
+    async move {
+        let mut reader = HeadReader::default();
+        let head = poll_fn(|cx| {
+            while ready!(h1.poll_fill(cx))? {
+                advice::expect_http1(&h1.unread)?;
+                match reader.read(&mut h1.unread, capacity).map_err(invalid)? {
+                    Some(head) if is_final(head.status()) => return Poll::Ready(Ok(head)),
+                    Some(interim) => around.inform(interim),
+                    None => {}
+                }
+            }
+            let closed = "the connection closed before the response";
+            Poll::Ready(Err(Error::new(ErrorKind::UpstreamReset).with_cause(closed)))
+        });
+        let head = head.await.map_err(Failure::Failed)?;
+        if head.status() == StatusCode::SWITCHING_PROTOCOLS {
+            if h1.sending.is_some() {
+                return Err(Failure::Failed(invalid(
+                    "101 before the end of the request".into(),
+                )));
+            }
+            let connection = (h1.stream, Bytes::copy_from_slice(&h1.unread));
+            return Ok(Sent::Switched(head.map(|()| Body::empty()), connection));
+        }
+        let (framing, reusable) =
+            head::framing(&head, &method).map_err(|e| Failure::Failed(invalid(e)))?;
+        if !reusable {
+            h1.owner = Owner::Nobody;
+        } else if asks_for_login(head.status(), head.headers()) {
+            h1.owner = Owner::client(around.client);
+        }
+        let now = Instant::now();
+        Ok(Sent::Answer(
+            head.map(|()| body::new(h1, framing, &around, now)),
+            now,
+        ))
+    }
+}
+
+fn is_final(status: StatusCode) -> bool {
+    !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS
+}

@@ -1,0 +1,215 @@
+//! Writes a request. Only this file decides how the body is framed, so the head and the body cannot disagree.
+
+use super::super::client::{BodyError, from_body};
+use super::super::connect::Stream;
+use super::super::forward::options;
+use crate::body::Body;
+use crate::error::{Error, ErrorKind};
+use bytes::{Buf, Bytes};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, header};
+use http_body::{Body as _, Frame};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::AsyncWrite;
+
+/// Number of writes after which other tasks get their turn.
+const WRITES: usize = 64;
+
+/// Fields that must not be trailers (RFC 9110 §6.5.1).
+const NO_TRAILERS: [&str; 12] = [
+    "authorization",
+    "cache-control",
+    "content-encoding",
+    "content-length",
+    "content-range",
+    "content-type",
+    "host",
+    "max-forwards",
+    "set-cookie",
+    "te",
+    "trailer",
+    "transfer-encoding",
+];
+
+/// The part of a request that is not written yet.
+pub(super) struct Sending {
+    /// The head or the size of a chunk. It is written first, then `data`, then `suffix`.
+    prefix: Vec<u8>,
+    data: Bytes,
+    suffix: &'static [u8],
+    /// `None` after its last frame.
+    body: Option<Body>,
+    /// The rest of the announced length. `None` for chunks.
+    left: Option<u64>,
+    /// The trailers that the head has announced. Others are dropped.
+    trailers: Vec<HeaderName>,
+}
+
+/// Why a request cannot be written.
+pub(super) enum SendError {
+    Body(Error),
+    Connection(io::Error),
+}
+
+impl Sending {
+    /// With `title`, header names are written like `Content-Type`.
+    pub(super) fn new(head: &Parts, body: Body, title: bool) -> Self {
+        let left = match body.is_end_stream() {
+            true => Some(0),
+            false => body.size_hint().exact(),
+        };
+        let mut text = Vec::with_capacity(1024);
+        text.extend_from_slice(head.method.as_str().as_bytes());
+        text.push(b' ');
+        text.extend_from_slice(head.uri.path().as_bytes());
+        if let Some(query) = head.uri.query() {
+            text.push(b'?');
+            text.extend_from_slice(query.as_bytes());
+        }
+        text.extend_from_slice(b" HTTP/1.1\r\n");
+        let (mut declared, mut trailers) = (false, Vec::new());
+        for (name, value) in &head.headers {
+            match *name {
+                header::CONTENT_LENGTH | header::TRANSFER_ENCODING => {
+                    declared = true;
+                    continue;
+                }
+                header::TRAILER => trailers.extend(options(value).flat_map(HeaderName::from_bytes)),
+                _ => {}
+            }
+            line(&mut text, name.as_str(), value.as_bytes(), title);
+        }
+        match left {
+            Some(0) if !declared => {}
+            Some(length) => line(
+                &mut text,
+                "content-length",
+                itoa::Buffer::new().format(length).as_bytes(),
+                title,
+            ),
+            None => line(&mut text, "transfer-encoding", b"chunked", title),
+        }
+        text.extend_from_slice(b"\r\n");
+        Self {
+            prefix: text,
+            data: Bytes::new(),
+            suffix: b"",
+            body: (left != Some(0)).then_some(body),
+            left,
+            trailers,
+        }
+    }
+
+    /// Ready when the whole request is written.
+    pub(super) fn poll(
+        &mut self,
+        stream: &mut Stream,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), SendError>> {
+        let mut waits = false;
+        for _ in 0..WRITES {
+            if !waits
+                && self.data.is_empty()
+                && self.suffix.is_empty()
+                && let Some(body) = &mut self.body
+            {
+                match Pin::new(body).poll_frame(cx) {
+                    Poll::Ready(frame) => self.take(frame).map_err(SendError::Body)?,
+                    Poll::Pending => waits = true,
+                }
+            }
+            let parts = [&self.prefix[..], &self.data[..], self.suffix].map(IoSlice::new);
+            if parts.iter().any(|part| !part.is_empty()) {
+                match ready!(Pin::new(&mut *stream).poll_write_vectored(cx, &parts)) {
+                    Ok(0) => {
+                        return Poll::Ready(Err(SendError::Connection(
+                            io::ErrorKind::WriteZero.into(),
+                        )));
+                    }
+                    written => self.advance(written.map_err(SendError::Connection)?),
+                }
+            } else if waits || self.body.is_none() {
+                ready!(Pin::new(stream).poll_flush(cx)).map_err(SendError::Connection)?;
+                return if waits {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(Ok(()))
+                };
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Removes written bytes, and frees their memory.
+    fn advance(&mut self, mut written: usize) {
+        if written < self.prefix.len() {
+            self.prefix.drain(..written);
+            return;
+        }
+        written -= std::mem::take(&mut self.prefix).len();
+        if written < self.data.len() {
+            return self.data.advance(written);
+        }
+        written -= std::mem::take(&mut self.data).len();
+        self.suffix = &self.suffix[written..];
+    }
+
+    /// Prepares the next frame of the body, or its end.
+    fn take(&mut self, frame: Option<Result<Frame<Bytes>, axum_core::Error>>) -> Result<(), Error> {
+        let frame = frame
+            .transpose()
+            .map_err(|error| from_body(BodyError::of(&error), error))?;
+        match (frame.map(Frame::into_data), self.left) {
+            (Some(Ok(data)), _) if data.is_empty() => {}
+            (Some(Ok(data)), Some(left)) if data.len() as u64 <= left => {
+                self.left = Some(left - data.len() as u64);
+                self.data = data;
+                if self.left == Some(0) {
+                    self.body = None;
+                }
+            }
+            (_, Some(_)) => {
+                let detail = "the request body does not have its announced length";
+                return Err(Error::new(ErrorKind::BadRequest).with_detail(detail));
+            }
+            (Some(Ok(data)), None) => {
+                // Writing to a vector cannot fail.
+                let _ =
+                    io::Write::write_fmt(&mut self.prefix, format_args!("{:X}\r\n", data.len()));
+                (self.data, self.suffix) = (data, &b"\r\n"[..]);
+            }
+            (Some(Err(frame)), None) => self.end(frame.trailers_ref()),
+            (None, None) => self.end(None),
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, trailers: Option<&HeaderMap>) {
+        self.prefix.extend_from_slice(b"0\r\n");
+        for (name, value) in trailers.into_iter().flatten() {
+            if self.trailers.contains(name) && !NO_TRAILERS.contains(&name.as_str()) {
+                line(&mut self.prefix, name.as_str(), value.as_bytes(), false);
+            }
+        }
+        self.prefix.extend_from_slice(b"\r\n");
+        self.body = None;
+    }
+}
+
+#[inline]
+fn line(text: &mut Vec<u8>, name: &str, value: &[u8], title: bool) {
+    let start = text.len();
+    text.extend_from_slice(name.as_bytes());
+    if title {
+        let words = text[start..].split_mut(|b| *b == b'-');
+        words
+            .filter_map(<[u8]>::first_mut)
+            .for_each(u8::make_ascii_uppercase);
+    }
+    text.extend_from_slice(b": ");
+    text.extend_from_slice(value);
+    text.extend_from_slice(b"\r\n");
+}

@@ -1,0 +1,100 @@
+//! Rewrites URLs in response headers that name the endpoint, which clients usually cannot reach.
+//!
+//! With the route `/app/**`, `strip_path` and the endpoint `http://10.0.0.7/base`, a redirect to
+//! `http://10.0.0.7/base/login` becomes one to `https://example.com/app/login`.
+
+use crate::exchange::PublicAddress;
+use crate::target::Target;
+use http::header::{CONTENT_LOCATION, LOCATION, REFRESH};
+use http::{HeaderMap, HeaderValue};
+
+/// Rewrites `Location`, `Content-Location` and `Refresh`. `stripped` is the prefix that `strip_path` has removed.
+pub(super) fn rewrite(
+    headers: &mut HeaderMap,
+    endpoint: &Target,
+    public: &PublicAddress,
+    stripped: &str,
+) {
+    for (name, value) in headers.iter_mut() {
+        let text = value.as_bytes();
+        let start = match *name {
+            LOCATION | CONTENT_LOCATION => 0,
+            REFRESH => start_in_refresh(text),
+            _ => continue,
+        };
+        let (before, mut url) = text.split_at(start);
+        if matches!(before.last(), Some(b'"' | b'\'')) && url.last() == before.last() {
+            url = &url[..url.len() - 1];
+        }
+        let after = &text[start + url.len()..];
+        if let Some(url) = public_url(url, endpoint, public, stripped)
+            && let Ok(new) = HeaderValue::from_bytes(&[before, &url[..], after].concat())
+        {
+            *value = new;
+        }
+    }
+}
+
+/// The position of the URL in a value such as `3; url='…'`. The name and the quotes are optional.
+fn start_in_refresh(value: &[u8]) -> usize {
+    let skip = |from: usize, bytes: &[u8]| {
+        from + value[from..]
+            .iter()
+            .take_while(|b| bytes.contains(b))
+            .count()
+    };
+    let at = skip(0, b"0123456789.;, \t");
+    let named = value
+        .get(at..at + 3)
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"url"));
+    skip(if named { at + 3 } else { at }, b"= \t'\"")
+}
+
+/// The client's URL of the same page. `None` if `url` is not below the URL of the endpoint.
+fn public_url(
+    url: &[u8],
+    endpoint: &Target,
+    public: &PublicAddress,
+    stripped: &str,
+) -> Option<Vec<u8>> {
+    let (scheme, rest) = url.split_at(url.iter().position(|b| *b == b'/')?);
+    let rest = rest.strip_prefix(b"//")?;
+    let ends_part = |b: &u8| b"/?#".contains(b);
+    let (authority, rest) = rest.split_at(rest.iter().position(ends_part).unwrap_or(rest.len()));
+    // If the endpoint has the same name as the gateway, the URL is already the client's.
+    if authority.eq_ignore_ascii_case(public.host.as_bytes()) {
+        return None;
+    }
+    let scheme = match scheme {
+        [] => scheme_of(endpoint.https()),
+        named => std::str::from_utf8(named).ok()?,
+    };
+    let named: Target = format!("{scheme}//{}", std::str::from_utf8(authority).ok()?)
+        .parse()
+        .ok()?;
+    let resolved = endpoint
+        .addresses()
+        .is_some_and(|(ip, _)| named.host().parse() == Ok(ip));
+    let same_host = resolved || named.host().eq_ignore_ascii_case(endpoint.host());
+    // The scheme may differ, because applications take it from `X-Forwarded-Proto`.
+    if !same_host || named.port() != endpoint.port() {
+        return None;
+    }
+    let rest = rest.strip_prefix(endpoint.base_path().as_bytes())?;
+    if !rest.first().is_none_or(ends_part) {
+        return None;
+    }
+    let outer = public.prefix.as_deref().unwrap_or("").trim_end_matches('/');
+    let (scheme, host) = (scheme_of(public.https), public.host.to_str().ok()?);
+    Some(
+        [
+            format!("{scheme}//{host}{outer}{stripped}").as_bytes(),
+            rest,
+        ]
+        .concat(),
+    )
+}
+
+fn scheme_of(https: bool) -> &'static str {
+    if https { "https:" } else { "http:" }
+}

@@ -1,0 +1,134 @@
+//! Upstream connections that belong to one client.
+//!
+//! NTLM and Negotiate authenticate a connection, not a request (RFC 4559): the upstream treats all later requests on it
+//! as requests of the same user. When such a login begins, the upstream connection therefore serves only one client
+//! connection, and closes with it. An HTTP/2 client connection may carry requests of several users. For such clients,
+//! the upstream connection is closed after the response.
+
+use super::Endpoint;
+use super::http1::H1;
+use super::pool::Pools;
+use crate::exchange::Connection;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// Maximum number of upstream connections per client connection. If it is exceeded, the oldest one is closed.
+const MOST: usize = 16;
+
+/// Which client may use an upstream connection for the next request.
+#[derive(Clone, Default)]
+pub(super) enum Owner {
+    #[default]
+    Anyone,
+    Client(Connection),
+    Nobody,
+}
+
+impl Owner {
+    /// The client connection of a request, if there is one.
+    pub(super) fn client(client: Option<&Connection>) -> Self {
+        client.cloned().map_or(Self::Nobody, Self::Client)
+    }
+}
+
+/// The idle upstream connections of one client connection.
+#[derive(Default)]
+struct Owned(Mutex<Vec<(Arc<Pools>, Box<H1>)>>);
+
+/// Keeps an idle connection for its owner.
+#[cold]
+pub(super) fn keep(owner: &Connection, pools: &Arc<Pools>, h1: Box<H1>) {
+    owner.with(true, |owned: &Owned| {
+        let mut owned = owned.0.lock();
+        owned.retain(|(other, _)| !Arc::ptr_eq(other, pools));
+        if owned.len() >= MOST {
+            owned.remove(0);
+        }
+        owned.push((pools.clone(), h1));
+    });
+}
+
+/// Takes the client's idle connection to an endpoint.
+#[cold]
+pub(super) fn take(owner: &Connection, pools: &Arc<Pools>) -> Option<Box<H1>> {
+    owner.with(false, |owned: &Owned| {
+        let mut owned = owned.0.lock();
+        let at = owned
+            .iter()
+            .position(|(other, _)| Arc::ptr_eq(other, pools))?;
+        Some(owned.remove(at).1)
+    })?
+}
+
+/// Whether the client has an idle connection to an endpoint.
+#[cold]
+pub(super) fn owns(owner: &Connection, pools: &Arc<Pools>) -> bool {
+    let owns = |owned: &Owned| owned.0.lock().iter().any(|(p, _)| Arc::ptr_eq(p, pools));
+    owner.with(false, owns).unwrap_or_default()
+}
+
+/// The endpoint to which the client has a connection. The others do not know its login.
+#[cold]
+pub(super) fn endpoint(owner: &Connection, endpoints: &[Arc<Endpoint>]) -> Option<usize> {
+    owner.with(false, |owned: &Owned| {
+        let owned = owned.0.lock();
+        let owns = |e: &Arc<Endpoint>| owned.iter().any(|(pools, _)| Arc::ptr_eq(pools, &e.pools));
+        endpoints.iter().position(owns)
+    })?
+}
+
+/// Whether credentials authenticate the connection.
+pub(super) fn is_login(credentials: &HeaderValue) -> bool {
+    is_for_connection(credentials.as_bytes())
+}
+
+/// Whether credentials or a challenge use such a scheme.
+fn is_for_connection(credentials: &[u8]) -> bool {
+    let known: [&[u8]; 3] = [b"ntlm", b"negotiate", b"nego2"];
+    let scheme = credentials
+        .trim_ascii()
+        .split(u8::is_ascii_whitespace)
+        .next();
+    scheme.is_some_and(|scheme| known.iter().any(|k| scheme.eq_ignore_ascii_case(k)))
+}
+
+/// Whether a response asks for such a login.
+#[inline]
+pub(super) fn asks_for_login(status: StatusCode, headers: &HeaderMap) -> bool {
+    let asks = |name: HeaderName| {
+        let lines = headers.get_all(name).into_iter();
+        let mut challenges = lines.flat_map(|line| line.as_bytes().split(|b| *b == b','));
+        challenges.any(|challenge| is_for_connection(challenge.trim_ascii()))
+    };
+    match status {
+        StatusCode::UNAUTHORIZED => asks(header::WWW_AUTHENTICATE),
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => asks(header::PROXY_AUTHENTICATE),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_connection_challenges_in_lists() {
+        for (value, expected) in [
+            ("NTLM", true),
+            ("ntlm TlRMTVNTUAAB", true),
+            ("Negotiate YII=", true),
+            ("Basic realm=\"a\", Negotiate", true),
+            ("Basic realm=\"ntlm\"", false),
+            ("Bearer ntlm", false),
+            ("", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.append("www-authenticate", HeaderValue::from_static("Digest a=1"));
+            headers.append("www-authenticate", HeaderValue::from_static(value));
+            let asks = |status| asks_for_login(status, &headers);
+            assert_eq!(asks(StatusCode::UNAUTHORIZED), expected, "{value:?}");
+            assert!(!asks(StatusCode::OK) && !asks(StatusCode::PROXY_AUTHENTICATION_REQUIRED));
+        }
+    }
+}

@@ -1,0 +1,386 @@
+//! Resolves host names in the same way as this machine, with one cache for all upstreams and for `fetch` in modules.
+//!
+//! IPv4 and IPv6 addresses are requested at the same time. If one family has arrived, the other gets only a short
+//! additional time ([RFC 8305 §3](https://www.rfc-editor.org/rfc/rfc8305#section-3)). If a family cannot be resolved,
+//! its last addresses stay. Concurrent requests for a name share one lookup.
+
+mod dns;
+mod files;
+
+use super::resolve::{AGAIN_IN, PATIENCE, Resolve, Resolved, TTL};
+use crate::body::{BoxError, BoxFuture};
+use files::{Files, Stamp};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// How long the addresses of one family wait for the other family (RFC 8305 §8).
+const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
+/// How long a caller waits for new addresses if there are old ones.
+const STALE_AFTER: Duration = Duration::from_secs(2);
+/// The lifetime reported to callers. They ask again after it, which detects changes of the two files. Usually, the
+/// cache answers.
+const LOOK_IN: Duration = Duration::from_secs(5);
+/// Upper limit for the time until a name without an address is looked up again. In a Kubernetes pod, each lookup takes
+/// ten queries.
+const MISSING_AGAIN_IN: Duration = Duration::from_secs(5);
+/// Maximum number of names in the cache, because modules may request any name.
+const MOST: usize = 1024;
+
+/// The resolver described at the top of this file.
+#[derive(Default)]
+pub(super) struct System {
+    names: Mutex<HashMap<Box<str>, Arc<Name>>>,
+    files: Files,
+}
+
+impl System {
+    /// The resolver of this process.
+    pub(super) fn shared() -> Arc<dyn Resolve> {
+        static SHARED: LazyLock<Arc<System>> = LazyLock::new(Arc::default);
+        SHARED.clone()
+    }
+
+    fn name(&self, host: &str) -> Arc<Name> {
+        let mut names = self.names.lock();
+        if let Some(known) = names.get(host) {
+            return known.clone();
+        }
+        if names.len() >= MOST {
+            let now = Instant::now();
+            names.retain(|_, name| name.state.lock().is_needed(now));
+            // All entries are in use. Any of them can go, because it will simply be looked up again.
+            let any = names.keys().next().cloned();
+            any.filter(|_| names.len() >= MOST)
+                .and_then(|any| names.remove(&any));
+        }
+        let name = Arc::<Name>::default();
+        names.insert(host.into(), name.clone());
+        name
+    }
+}
+
+impl Resolve for System {
+    fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>> {
+        let (name, stamp) = (self.name(host), self.files.stamp());
+        let begun = name.state.lock().begins(stamp);
+        if let Some(since) = begun {
+            let asking = Asking(name.clone(), since);
+            let (files, host) = (self.files.clone(), host.to_owned());
+            // The lookup runs in its own task, so that its result is kept even if the caller is dropped.
+            tokio::spawn(async move {
+                let machine = files.load(stamp).await;
+                dns::look_up(&machine, &host, &asking.0).await;
+            });
+        }
+        Box::pin(async move {
+            loop {
+                let mut news = std::pin::pin!(name.news.notified());
+                news.as_mut().enable();
+                let wait = match name.state.lock().answer() {
+                    Ok(answer) => return answer,
+                    Err(until) => until,
+                };
+                tokio::select! {
+                    () = news => {}
+                    () = tokio::time::sleep_until(wait) => {}
+                }
+            }
+        })
+    }
+
+    fn outdated(&self, host: &str) {
+        let known = self.names.lock().get(host).cloned();
+        if let Some(known) = known {
+            known.state.lock().expire();
+        }
+    }
+}
+
+/// The address family as an index.
+#[derive(Clone, Copy)]
+enum Family {
+    V4,
+    V6,
+}
+
+/// The result for one family.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Heard {
+    /// Addresses and their lifetime.
+    Addresses(Vec<IpAddr>, Duration),
+    /// The name has no addresses of this family.
+    Nothing,
+    Failed(String),
+}
+
+/// The cache entry of a name.
+#[derive(Default)]
+struct Name {
+    state: Mutex<State>,
+    news: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last addresses of both families.
+    known: [Vec<IpAddr>; 2],
+    /// The start of the current lookup, if there is one.
+    asking: Option<Instant>,
+    /// The time at which this lookup found its first addresses.
+    first: Option<Instant>,
+    /// The time of the last lookup, and until when its result is valid.
+    asked: Option<(Instant, Instant)>,
+    stamp: Stamp,
+    error: Option<String>,
+    /// Number of lookups in a row without an address.
+    missed: u32,
+}
+
+impl Name {
+    /// Whether earlier addresses are known.
+    fn is_known(&self) -> bool {
+        self.state.lock().known.iter().any(|k| !k.is_empty())
+    }
+
+    /// Stores the addresses of one family. The other one may take longer.
+    fn hears(&self, family: Family, addresses: Vec<IpAddr>) {
+        let mut state = self.state.lock();
+        state.known[family as usize] = addresses;
+        state.first.get_or_insert_with(Instant::now);
+        drop(state);
+        self.news.notify_waiters();
+    }
+
+    /// Completes a lookup with the results of both families.
+    fn settles(&self, heard: [Heard; 2]) {
+        let mut state = self.state.lock();
+        let mut ttl = TTL.1;
+        let mut error = None;
+        let found = |heard: &Heard| matches!(heard, Heard::Addresses(..));
+        let any = heard.iter().any(found);
+        for (known, heard) in state.known.iter_mut().zip(heard) {
+            match heard {
+                Heard::Addresses(addresses, good_for) => {
+                    *known = addresses;
+                    ttl = ttl.min(good_for);
+                }
+                Heard::Nothing => known.clear(),
+                Heard::Failed(reason) => {
+                    ttl = ttl.min(AGAIN_IN);
+                    error = Some(reason);
+                }
+            }
+        }
+        if any {
+            state.missed = 0;
+        } else {
+            ttl = (AGAIN_IN * 2u32.pow(state.missed.min(4))).min(MISSING_AGAIN_IN);
+            state.missed += 1;
+        }
+        state.error = error;
+        let now = Instant::now();
+        let since = state.asking.take().unwrap_or(now);
+        state.asked = Some((since, now + ttl.max(TTL.0)));
+        drop(state);
+        self.news.notify_waiters();
+    }
+}
+
+impl State {
+    /// Starts a lookup if one is due. The caller that gets a time has to do it.
+    fn begins(&mut self, stamp: Stamp) -> Option<Instant> {
+        let now = Instant::now();
+        let good = self.asked.is_some_and(|(_, until)| now < until) && self.stamp == stamp;
+        if good || self.asking.is_some() {
+            return None;
+        }
+        self.asking = Some(now);
+        self.first = None;
+        self.stamp = stamp;
+        Some(now)
+    }
+
+    /// The known addresses, or the time until which the caller should wait for more.
+    fn answer(&self) -> Result<Result<Resolved, BoxError>, Instant> {
+        let now = Instant::now();
+        // IPv6 first, as RFC 6724 orders them if both are routed. If one is not, the other is tried immediately.
+        let addresses: Vec<IpAddr> = self.known.iter().rev().flatten().copied().collect();
+        // Callers do not wait repeatedly for a name that was missing a moment ago.
+        let missing = self.missed > 0
+            && (self.asked).is_some_and(|(_, until)| now < until + MISSING_AGAIN_IN);
+        let good_for = match (self.asking, self.asked) {
+            (Some(since), _) => {
+                let until = match self.first {
+                    Some(first) => first + RESOLUTION_DELAY,
+                    None if missing => now,
+                    None if addresses.is_empty() => since + PATIENCE,
+                    None => since + STALE_AFTER,
+                };
+                if now < until {
+                    return Err(until);
+                }
+                TTL.0
+            }
+            (None, Some((_, until))) => until.saturating_duration_since(now).min(LOOK_IN),
+            (None, None) => TTL.0,
+        };
+        if !addresses.is_empty() {
+            return Ok(Ok(Resolved {
+                addresses,
+                ttl: good_for,
+            }));
+        }
+        Ok(Err(match &self.error {
+            _ if self.asking.is_some() && !missing => {
+                format!("no response from DNS within {PATIENCE:?}").into()
+            }
+            Some(error) => error.clone().into(),
+            None => "the name has no address".into(),
+        }))
+    }
+
+    /// Reduces the lifetime of the addresses to its minimum.
+    fn expire(&mut self) {
+        if self.known.iter().any(|known| !known.is_empty())
+            && let Some((since, until)) = &mut self.asked
+        {
+            *until = (*until).min(*since + TTL.0);
+        }
+    }
+
+    fn is_needed(&self, now: Instant) -> bool {
+        self.asking.is_some() || self.asked.is_some_and(|(_, until)| now < until)
+    }
+}
+
+/// A running lookup. If it ends without a result, because its runtime ended, the next caller starts another one.
+struct Asking(Arc<Name>, Instant);
+
+impl Drop for Asking {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        if state.asking == Some(self.1) {
+            state.asking = None;
+            drop(state);
+            self.0.news.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    const V4: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const V6: IpAddr = IpAddr::V6(std::net::Ipv6Addr::LOCALHOST);
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// A name with a running lookup.
+    fn asked() -> Name {
+        let name = Name::default();
+        assert!(name.state.lock().begins(Stamp::default()).is_some());
+        name
+    }
+
+    /// The addresses that a caller gets now. `None` if it should wait.
+    fn given(name: &Name) -> Option<Vec<IpAddr>> {
+        let answer = name.state.lock().answer().ok()?;
+        Some(answer.map(|found| found.addresses).unwrap_or_default())
+    }
+
+    fn failed() -> Heard {
+        Heard::Failed("SERVFAIL".to_owned())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_address_family_waits_briefly_for_the_other() {
+        let name = asked();
+        assert_eq!(given(&name), None);
+        name.hears(Family::V4, vec![V4]);
+        assert_eq!(given(&name), None);
+        advance(RESOLUTION_DELAY).await;
+        assert_eq!(given(&name), Some(vec![V4]));
+        name.hears(Family::V6, vec![V6]);
+        assert_eq!(given(&name), Some(vec![V6, V4]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_address_family_keeps_its_last_addresses_on_failure() {
+        let name = asked();
+        let found = |ip| Heard::Addresses(vec![ip], HOUR);
+        name.settles([found(V4), found(V6)]);
+        // Kept for a minute, whatever lifetime the response has.
+        advance(TTL.1 - Duration::from_secs(1)).await;
+        assert!(name.state.lock().begins(Stamp::default()).is_none());
+        advance(Duration::from_secs(1)).await;
+        assert!(name.state.lock().begins(Stamp::default()).is_some());
+        name.settles([failed(), found(V6)]);
+        assert_eq!(given(&name), Some(vec![V6, V4]));
+        // The family that failed is requested again soon.
+        advance(AGAIN_IN).await;
+        assert!(name.state.lock().begins(Stamp::default()).is_some());
+        name.settles([found(V4), Heard::Nothing]);
+        assert_eq!(given(&name), Some(vec![V4]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn uses_old_addresses_while_dns_does_not_respond() {
+        let name = asked();
+        name.settles([Heard::Addresses(vec![V4], HOUR), Heard::Nothing]);
+        name.state.lock().expire();
+        advance(TTL.0).await;
+        assert!(name.state.lock().begins(Stamp::default()).is_some());
+        assert_eq!(given(&name), None);
+        advance(STALE_AFTER).await;
+        assert_eq!(given(&name), Some(vec![V4]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limits_lookups_of_missing_names() {
+        let name = asked();
+        name.settles([Heard::Nothing, Heard::Nothing]);
+        for _ in 0..10 {
+            name.state.lock().expire();
+            assert_eq!(given(&name), Some(Vec::new()));
+            assert!(name.state.lock().begins(Stamp::default()).is_none());
+        }
+        for wait in [AGAIN_IN, 2 * AGAIN_IN, MISSING_AGAIN_IN, MISSING_AGAIN_IN] {
+            advance(wait - Duration::from_millis(1)).await;
+            assert!(name.state.lock().begins(Stamp::default()).is_none());
+            advance(Duration::from_millis(1)).await;
+            assert!(name.state.lock().begins(Stamp::default()).is_some());
+            // Callers do not wait for it.
+            assert_eq!(given(&name), Some(Vec::new()));
+            name.settles([Heard::Nothing, Heard::Nothing]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changed_files_trigger_a_new_lookup() {
+        let name = asked();
+        name.settles([Heard::Addresses(vec![V4], HOUR), Heard::Nothing]);
+        let other = [Some((std::time::SystemTime::UNIX_EPOCH, 7)), None];
+        assert!(name.state.lock().begins(other).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_aborted_lookup_lets_others_start_one() {
+        let name = Arc::<Name>::default();
+        let since = name.state.lock().begins(Stamp::default());
+        drop(Asking(name.clone(), since.expect("nobody asks")));
+        assert!(name.state.lock().begins(Stamp::default()).is_some());
+    }
+
+    #[tokio::test]
+    async fn resolves_localhost() {
+        let found = System::shared().resolve("localhost").await;
+        let found = found.expect("an answer").addresses;
+        assert!(found.iter().all(IpAddr::is_loopback) && !found.is_empty());
+    }
+}

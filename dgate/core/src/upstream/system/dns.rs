@@ -1,0 +1,142 @@
+//! Looks up a name in the order of `getaddrinfo`: the hosts file decides for both families, then DNS with the search
+//! domains, then other sources of the system, such as mDNS.
+
+use super::files::{Dns, Machine};
+use super::{Family, Heard};
+use crate::upstream::resolve::AGAIN_IN;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::op::{Query, ResponseCode};
+use hickory_resolver::proto::rr::{Name, RecordType};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Lifetime of results that have none of their own.
+const WITHOUT_TTL: Duration = Duration::from_secs(60);
+/// How long to wait for IPv6 after the IPv4 response that the name does not exist.
+const MISSING_DELAY: Duration = Duration::from_secs(1);
+
+/// Looks up a name and stores results in `name` as they arrive.
+pub(super) async fn look_up(machine: &Machine, host: &str, name: &super::Name) {
+    let parsed = Name::from_utf8(host);
+    if let Ok(parsed) = &parsed
+        && let Some(heard) = in_hosts(machine, parsed)
+    {
+        return name.settles(heard);
+    }
+    let mut last = [Heard::Nothing, Heard::Nothing];
+    match (&machine.dns, parsed) {
+        (Ok(dns), Ok(parsed)) => {
+            for candidate in candidates(dns, &parsed) {
+                let heard = ask(dns, &candidate, name).await;
+                let found = heard.iter().any(|h| matches!(h, Heard::Addresses(..)));
+                let failed = heard.iter().any(|h| matches!(h, Heard::Failed(_)));
+                // Earlier addresses are better than those of another search domain.
+                if found || failed && name.is_known() {
+                    return name.settles(heard);
+                }
+                if failed {
+                    last = heard;
+                }
+            }
+        }
+        (Err(reason), _) => last = [Heard::Failed(reason.clone()), Heard::Nothing],
+        (_, Err(error)) => last = [Heard::Failed(error.to_string()), Heard::Nothing],
+    }
+    let others = match machine.asks_others || machine.dns.is_err() {
+        true => elsewhere(host).await,
+        false => None,
+    };
+    name.settles(others.unwrap_or(last));
+}
+
+/// The addresses in the hosts file. If it has any, they apply to both families.
+fn in_hosts(machine: &Machine, name: &Name) -> Option<[Heard; 2]> {
+    let find = |kind| {
+        let query = Query::query(name.clone(), kind);
+        let lines = machine.hosts.lookup_static_host(&query);
+        let lines = lines.iter().flat_map(|lines| lines.answers());
+        let addresses: Vec<_> = lines.filter_map(|line| line.data.ip_addr()).collect();
+        match addresses.is_empty() {
+            true => Heard::Nothing,
+            false => Heard::Addresses(addresses, WITHOUT_TTL),
+        }
+    };
+    let heard = [RecordType::A, RecordType::AAAA].map(find);
+    (heard != [Heard::Nothing, Heard::Nothing]).then_some(heard)
+}
+
+/// The full names to try for a name, in the order of resolv.conf(5).
+fn candidates(dns: &Dns, name: &Name) -> Vec<Name> {
+    let mut whole = name.clone();
+    whole.set_fqdn(true);
+    if name.is_fqdn() {
+        return vec![whole];
+    }
+    let domains = dns.search.iter();
+    let mut all: Vec<_> = domains
+        .filter_map(|domain| name.clone().append_domain(domain).ok())
+        .collect();
+    let dots = usize::from(name.num_labels()).saturating_sub(1);
+    match dots >= dns.ndots || name.is_localhost() {
+        true => all.insert(0, whole),
+        false => all.push(whole),
+    }
+    all
+}
+
+/// Requests the addresses of both families for a full name.
+async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Heard; 2] {
+    let query = async |family: Family| {
+        let kind = match family {
+            Family::V4 => RecordType::A,
+            Family::V6 => RecordType::AAAA,
+        };
+        (family, dns.resolver.lookup(full.clone(), kind).await)
+    };
+    let mut asked: FuturesUnordered<_> = [Family::V4, Family::V6].map(query).into_iter().collect();
+    let late = || Heard::Failed("DNS did not respond in time".to_owned());
+    let mut heard = [late(), late()];
+    let mut end = Instant::now() + super::PATIENCE;
+    while let Ok(Some((family, answer))) = tokio::time::timeout_at(end, asked.next()).await {
+        heard[family as usize] = match answer {
+            Ok(answer) => {
+                let records = answer.answers().iter();
+                let addresses: Vec<IpAddr> = records.filter_map(|r| r.data.ip_addr()).collect();
+                let now = std::time::Instant::now();
+                let ttl = answer.valid_until().saturating_duration_since(now);
+                match addresses.is_empty() {
+                    true => Heard::Nothing,
+                    false => {
+                        name.hears(family, addresses.clone());
+                        Heard::Addresses(addresses, ttl)
+                    }
+                }
+            }
+            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => {
+                // Some servers return NXDOMAIN only for IPv6.
+                if none.response_code == ResponseCode::NXDomain && matches!(family, Family::V4) {
+                    end = end.min(Instant::now() + MISSING_DELAY);
+                }
+                Heard::Nothing
+            }
+            Err(error) => Heard::Failed(error.to_string()),
+        };
+    }
+    heard
+}
+
+/// Asks the resolver of the system, which may have sources other than the two files.
+async fn elsewhere(host: &str) -> Option<[Heard; 2]> {
+    let found = tokio::net::lookup_host((host, 0)).await.ok()?;
+    let (v4, v6): (Vec<_>, Vec<_>) = found.map(|at| at.ip()).partition(IpAddr::is_ipv4);
+    let heard = |mut addresses: Vec<IpAddr>| {
+        addresses.dedup();
+        match addresses.is_empty() {
+            true => Heard::Nothing,
+            false => Heard::Addresses(addresses, 2 * AGAIN_IN),
+        }
+    };
+    Some([heard(v4), heard(v6)]).filter(|both| *both != [Heard::Nothing, Heard::Nothing])
+}

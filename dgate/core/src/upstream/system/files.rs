@@ -1,0 +1,137 @@
+//! Reads `/etc/hosts` and `/etc/resolv.conf`, and reads them again after changes. Containers, VPNs and laptops change
+//! them while the gateway runs.
+
+use hickory_resolver::config::ResolverOpts;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::proto::rr::Name;
+use hickory_resolver::system_conf::read_system_conf;
+use hickory_resolver::{Hosts, TokioResolver};
+use parking_lot::Mutex;
+use std::fs::Metadata;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+
+const PATHS: [&str; 2] = ["/etc/hosts", "/etc/resolv.conf"];
+/// Minimum time between two checks for changes.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Identifies a version of the files by their times and sizes.
+pub(super) type Stamp = [Option<(SystemTime, u64)>; 2];
+
+/// The content of the files when they were last read.
+#[derive(Clone, Default)]
+pub(super) struct Files(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    looked: Option<Instant>,
+    stamp: Stamp,
+    read: Option<(Stamp, Arc<Machine>)>,
+}
+
+/// The configuration in the files.
+pub(super) struct Machine {
+    pub(super) hosts: Hosts,
+    pub(super) dns: Result<Dns, String>,
+    /// Whether the resolver of the system may have other sources.
+    pub(super) asks_others: bool,
+}
+
+pub(super) struct Dns {
+    pub(super) resolver: TokioResolver,
+    pub(super) search: Vec<Name>,
+    pub(super) ndots: usize,
+}
+
+impl Files {
+    /// The current version of the files. Checked at most once a second, with two system calls.
+    pub(super) fn stamp(&self) -> Stamp {
+        let mut state = self.0.lock();
+        if state.looked.is_none_or(|at| at.elapsed() >= LOOK_EVERY) {
+            let of = |file: Metadata| Some((file.modified().ok()?, file.len()));
+            state.stamp = PATHS.map(|path| std::fs::metadata(path).ok().and_then(of));
+            state.looked = Some(Instant::now());
+        }
+        state.stamp
+    }
+
+    /// The configuration of this version.
+    pub(super) async fn load(&self, stamp: Stamp) -> Arc<Machine> {
+        if let Some((of, machine)) = &self.0.lock().read
+            && *of == stamp
+        {
+            return machine.clone();
+        }
+        // Hosts files that block advertisements have a hundred thousand lines.
+        let read = tokio::task::spawn_blocking(Machine::read).await;
+        let machine = Arc::new(read.unwrap_or_else(|error| Machine {
+            hosts: Hosts::default(),
+            dns: Err(error.to_string()),
+            asks_others: true,
+        }));
+        self.0.lock().read = Some((stamp, machine.clone()));
+        machine
+    }
+}
+
+impl Machine {
+    fn read() -> Self {
+        Self {
+            hosts: Hosts::from_system().unwrap_or_default(),
+            dns: Dns::read(),
+            asks_others: match std::fs::read_to_string("/etc/nsswitch.conf") {
+                Ok(text) => names_others(&text),
+                // Only macOS has a resolver configuration without that file.
+                Err(_) => !cfg!(target_os = "linux"),
+            },
+        }
+    }
+}
+
+/// Whether nsswitch.conf(5) lists more sources for hosts than the hosts file and DNS, such as mDNS.
+fn names_others(text: &str) -> bool {
+    let lines = text
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or(""));
+    let mut hosts = lines.filter_map(|line| line.trim().strip_prefix("hosts:"));
+    let mut sources = hosts.next().unwrap_or("").split_whitespace();
+    sources.any(|source| !matches!(source, "files" | "dns") && !source.contains(['[', ']', '=']))
+}
+
+impl Dns {
+    fn read() -> Result<Self, String> {
+        let (config, system) = read_system_conf().map_err(|e| e.to_string())?;
+        let mut search = config.search.clone();
+        if search.is_empty() {
+            search.extend(config.domain.clone());
+        }
+        let ndots = system.ndots;
+        let mut builder =
+            TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let options: &mut ResolverOpts = builder.options_mut();
+        *options = system;
+        // The caller caches names.
+        options.cache_size = 0;
+        Ok(Self {
+            resolver: builder.build().map_err(|e| e.to_string())?,
+            search,
+            ndots,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_others;
+
+    #[test]
+    fn detects_other_sources_of_names() {
+        assert!(!names_others("passwd: files\nhosts:  files dns # mdns\n"));
+        assert!(!names_others("hosts: files [NOTFOUND=return] dns"));
+        assert!(!names_others(""));
+        assert!(names_others(
+            "hosts: files mdns4_minimal [NOTFOUND=return] dns"
+        ));
+    }
+}

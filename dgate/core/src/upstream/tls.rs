@@ -1,0 +1,233 @@
+//! TLS to the endpoints of a service, with rustls: verifies certificates and negotiates the HTTP version.
+
+#[cfg(feature = "tls")]
+pub(super) use with_tls::Tls;
+
+#[cfg(feature = "tls")]
+mod with_tls {
+    use crate::batch::BatchedStream;
+    use crate::body::BoxError;
+    use crate::pem;
+    use crate::target::Target;
+    use crate::upstream::{Protocol, TlsConfig};
+    use rustls::client::WebPkiServerVerifier;
+    use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+    use rustls::client::verify_server_name;
+    use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+    use rustls::server::ParsedCertificate;
+    use rustls::{
+        CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+        crypto::CryptoProvider,
+    };
+    use std::sync::Arc;
+    use tokio::sync::OnceCell;
+    use tokio_rustls::client::TlsStream;
+
+    /// The TLS configuration of a service. The default one is created at the first use, on another thread, because
+    /// reading the certificates of the system takes milliseconds.
+    #[derive(Debug, Default)]
+    pub(in crate::upstream) struct Tls {
+        settings: TlsConfig,
+        ready: OnceCell<Ready>,
+    }
+
+    type Ready = Result<Arc<ClientConfig>, String>;
+
+    impl Tls {
+        /// Checks the settings. PEM texts are parsed now, so that errors are reported when the service is written.
+        pub(in crate::upstream) fn new(settings: TlsConfig) -> Result<Self, BoxError> {
+            let ready = match settings == TlsConfig::default() {
+                true => OnceCell::new(),
+                false => OnceCell::new_with(Some(Ok(Arc::new(build(&settings)?)))),
+            };
+            Ok(Self { settings, ready })
+        }
+
+        /// Whether the settings are the same.
+        pub(in crate::upstream) fn same(&self, other: &TlsConfig) -> bool {
+            self.settings == *other
+        }
+
+        async fn config(&self) -> Result<Arc<ClientConfig>, BoxError> {
+            let build = || async {
+                let settings = self.settings.clone();
+                let built = tokio::task::spawn_blocking(move || build(&settings)).await;
+                let built = built.map_err(BoxError::from).flatten();
+                built.map(Arc::new).map_err(|e| e.to_string())
+            };
+            Ok(self.ready.get_or_init(build).await.clone()?)
+        }
+
+        /// Makes the handshake. Returns whether the connection uses HTTP/2.
+        pub(in crate::upstream) async fn connect(
+            &self,
+            target: &Target,
+            protocol: Protocol,
+            tcp: BatchedStream,
+        ) -> Result<(TlsStream<BatchedStream>, bool), BoxError> {
+            let mut config = self.config().await?;
+            let protocols: &[&[u8]] = match protocol {
+                Protocol::Auto => &[b"h2", b"http/1.1"],
+                Protocol::Http2 | Protocol::H2c => &[b"h2"],
+                Protocol::Http1 => &[b"http/1.1"],
+            };
+            if config.alpn_protocols.iter().ne(protocols.iter()) {
+                Arc::make_mut(&mut config).alpn_protocols =
+                    protocols.iter().map(|p| p.to_vec()).collect();
+            }
+            let name = self
+                .settings
+                .server_name
+                .as_deref()
+                .unwrap_or(target.host());
+            let name = ServerName::try_from(name.to_owned())?;
+            let stream = tokio_rustls::TlsConnector::from(config)
+                .connect(name, tcp)
+                .await?;
+            let h2 =
+                stream.get_ref().1.alpn_protocol() == Some(b"h2") || (protocol == Protocol::Http2);
+            Ok((stream, h2))
+        }
+    }
+
+    fn build(settings: &TlsConfig) -> Result<ClientConfig, BoxError> {
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let versions: &[&rustls::SupportedProtocolVersion] = match settings.min_version.as_str() {
+            "1.3" => &[&rustls::version::TLS13],
+            _ => &[&rustls::version::TLS13, &rustls::version::TLS12],
+        };
+        let builder = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(versions)?;
+        let verifier = Arc::new(Verifier::new(settings, provider)?);
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        match (&settings.client_cert, &settings.client_key) {
+            (Some(cert), Some(key)) => {
+                let key =
+                    pem::private_key(key.as_bytes()).map_err(|e| format!("client_key {e}"))?;
+                let chain = pem::certificates(cert.as_bytes());
+                let chain = chain.map_err(|e| format!("client_cert {e}"))?;
+                Ok(builder.with_client_auth_cert(chain, key)?)
+            }
+            (None, None) => Ok(builder.with_no_client_auth()),
+            _ => Err("client_cert and client_key belong together: give both or none".into()),
+        }
+    }
+
+    fn roots(settings: &TlsConfig) -> Result<RootCertStore, BoxError> {
+        let mut roots = RootCertStore::empty();
+        match &settings.ca_cert {
+            Some(text) => {
+                let found = pem::certificates(text.as_bytes());
+                for certificate in found.map_err(|e| format!("ca_cert {e}"))? {
+                    roots.add(certificate)?;
+                }
+            }
+            None => {
+                let found = rustls_native_certs::load_native_certs();
+                roots.add_parsable_certificates(found.certs);
+            }
+        }
+        Ok(roots)
+    }
+
+    /// Verifies the certificates of upstreams. The signatures of the handshake are always checked.
+    #[derive(Debug)]
+    struct Verifier {
+        provider: Arc<CryptoProvider>,
+        /// Absent with `skip_verify`.
+        trusted: Option<Trusted>,
+    }
+
+    /// Trusts what the roots have signed, and the roots themselves. `openssl req -x509` marks its certificates as
+    /// authorities, and webpki does not accept an authority as a server. OpenSSL does, and so do curl and nginx.
+    #[derive(Debug)]
+    struct Trusted {
+        roots: Arc<RootCertStore>,
+        chains: Arc<WebPkiServerVerifier>,
+    }
+
+    impl Verifier {
+        fn new(settings: &TlsConfig, provider: Arc<CryptoProvider>) -> Result<Self, BoxError> {
+            let trusted = match settings.skip_verify {
+                true => None,
+                false => {
+                    let roots = Arc::new(roots(settings)?);
+                    let chains = WebPkiServerVerifier::builder_with_provider(
+                        roots.clone(),
+                        provider.clone(),
+                    );
+                    let chains = chains.build()?;
+                    Some(Trusted { roots, chains })
+                }
+            };
+            Ok(Self { provider, trusted })
+        }
+    }
+
+    impl ServerCertVerifier for Verifier {
+        fn verify_server_cert(
+            &self,
+            cert: &CertificateDer<'_>,
+            chain: &[CertificateDer<'_>],
+            name: &ServerName<'_>,
+            ocsp: &[u8],
+            now: UnixTime,
+        ) -> Result<ServerCertVerified, rustls::Error> {
+            let Some(Trusted { roots, chains }) = &self.trusted else {
+                return Ok(ServerCertVerified::assertion());
+            };
+            match chains.verify_server_cert(cert, chain, name, ocsp, now) {
+                // The dates of the certificate were checked before, and have other errors.
+                Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                    if pem::is_root(cert, roots) =>
+                {
+                    verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
+                    Ok(ServerCertVerified::assertion())
+                }
+                verified => verified,
+            }
+        }
+
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            let known = &self.provider.signature_verification_algorithms;
+            rustls::crypto::verify_tls12_signature(message, cert, dss, known)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            let known = &self.provider.signature_verification_algorithms;
+            rustls::crypto::verify_tls13_signature(message, cert, dss, known)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.provider
+                .signature_verification_algorithms
+                .supported_schemes()
+        }
+    }
+}
+
+#[cfg(not(feature = "tls"))]
+#[derive(Debug, Default)]
+pub(super) struct Tls;
+
+#[cfg(not(feature = "tls"))]
+impl Tls {
+    pub(super) fn same(&self, _: &super::TlsConfig) -> bool {
+        true
+    }
+    pub(super) fn new(_: super::TlsConfig) -> Result<Self, crate::body::BoxError> {
+        Ok(Self)
+    }
+}

@@ -1,0 +1,212 @@
+//! `dgate credential list`, `add` and `remove`: the credentials of a consumer, one by one.
+
+use http::Method;
+use serde_json::{Value, json};
+
+use super::failure::Failure;
+use super::output::{Form, note};
+use super::table::{Table, plain, time};
+use super::target::{Target, encoded};
+use super::{Client, fields};
+use crate::resource::{Consumer, Kind};
+
+/// The commands under `dgate credential`.
+#[derive(clap::Subcommand)]
+pub(in crate::cli) enum Credential {
+    /// List the credentials of a consumer, without their secrets
+    List(List),
+    /// Add a credential to a consumer, and keep the others
+    ///
+    /// For example: dgate credential add ann expires_at=2030-01-31T12:00:00Z
+    ///
+    /// Without `key`, `basic`, `jwt` or `hmac`, the gateway generates an API key. It is printed once and cannot be read
+    /// again.
+    Add(Add),
+    /// Remove a credential from a consumer, and keep the others
+    Remove(Remove),
+}
+
+/// Arguments of `dgate credential list`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct List {
+    #[command(flatten)]
+    of: Of,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// Arguments of `dgate credential add`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Add {
+    #[command(flatten)]
+    of: Of,
+    /// Fields of the credential, written as for `dgate put`: `basic.username=ann basic.password=@FILE`
+    #[arg(value_name = "FIELD=VALUE")]
+    fields: Vec<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// Arguments of `dgate credential remove`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Remove {
+    #[command(flatten)]
+    of: Of,
+    /// Id of the credential, as in `dgate credential list`
+    #[arg(value_name = "ID")]
+    id: String,
+    /// Type of the credential, if two types have the same id
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["key", "basic", "jwt", "hmac"])]
+    kind: Option<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// The consumer of the credentials.
+#[derive(clap::Args)]
+struct Of {
+    /// namespace/name, or a name in the namespace `default`
+    #[arg(value_name = "CONSUMER")]
+    consumer: String,
+}
+
+impl Of {
+    fn target(&self) -> Result<Target, Failure> {
+        Target::parse(Kind::Consumer, &self.consumer)
+    }
+}
+
+impl Credential {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        match self {
+            Self::List(list) => list.run(),
+            Self::Add(add) => add.run(),
+            Self::Remove(remove) => remove.run(),
+        }
+    }
+}
+
+fn path(consumer: &Target) -> String {
+    format!("{}/credential", consumer.path())
+}
+
+const CONSUMERS: &str = "`dgate list consumers` shows the consumers";
+
+impl List {
+    fn run(&self) -> Result<(), Failure> {
+        let target = self.of.target()?;
+        let answer = self.client.connection.open()?.get(&path(&target))?;
+        let mut page = answer.or_fail(&format!("credentials of {target}"), CONSUMERS)?;
+        let items = page["items"].take();
+        let output = &self.client.output;
+        let none = items.as_array().is_none_or(Vec::is_empty);
+        if none && output.form == Form::Table && !output.quiet {
+            note(&format!("{target} has no credentials"));
+        }
+        Ok(output.show(&items, table)?)
+    }
+}
+
+fn table(items: &Value) -> String {
+    let mut table = Table::new(vec!["id", "type", "created", "expires", "last used"]);
+    for item in items.as_array().into_iter().flatten() {
+        table.row(vec![
+            plain(&item["id"]),
+            plain(&item["type"]),
+            time(&item["created_at"]),
+            time(&item["expires_at"]),
+            time(&item["last_used_at"]),
+        ]);
+    }
+    match table.is_empty() {
+        true => String::new(),
+        false => table.text(),
+    }
+}
+
+impl Add {
+    fn run(&self) -> Result<(), Failure> {
+        let target = self.of.target()?;
+        let what = format!("add a credential to {target}");
+        let mut body = json!({});
+        fields::set(&mut body, &self.fields, &Consumer::wanted_schema())?;
+        strip_line_breaks(&mut body, &self.fields);
+        let names = body
+            .as_object()
+            .into_iter()
+            .flat_map(|fields| fields.keys());
+        if names.filter(|name| *name != "expires_at").count() == 0 {
+            body["generate"] = "key".into();
+        }
+        let api = self.client.connection.open()?;
+        let answer = api.call(Method::POST, &path(&target), Some(&body))?;
+        let added = answer.or_fail(&what, "nothing was changed")?;
+        let (output, id) = (&self.client.output, plain(&added["id"]));
+        let Some(key) = added["key"].as_str() else {
+            return Ok(output.done(&added, |_| format!("added credential {id} to {target}\n"))?);
+        };
+        if output.form == Form::Table && !output.quiet {
+            note(&format!(
+                "added credential {id} to {target}; its key is shown only now"
+            ));
+        }
+        // The key exists nowhere else, so it is printed with --quiet too.
+        Ok(output.show(&added, |_| format!("{key}\n"))?)
+    }
+}
+
+/// Removes the final line break from a key or password that comes from a file. Editors and `echo` add one.
+fn strip_line_breaks(body: &mut Value, fields: &[String]) {
+    for (prefix, pointer) in [("key=@", "/key"), ("basic.password=@", "/basic/password")] {
+        if fields.iter().any(|field| field.starts_with(prefix))
+            && let Some(Value::String(text)) = body.pointer_mut(pointer)
+            && text.ends_with('\n')
+        {
+            text.pop();
+            if text.ends_with('\r') {
+                text.pop();
+            }
+        }
+    }
+}
+
+impl Remove {
+    fn run(&self) -> Result<(), Failure> {
+        let (target, id) = (self.of.target()?, &self.id);
+        let kind = self.kind.as_ref().map(|kind| format!("?type={kind}"));
+        let path = format!(
+            "{}/{}{}",
+            path(&target),
+            encoded(id),
+            kind.unwrap_or_default()
+        );
+        let api = self.client.connection.open()?;
+        let hint = format!(
+            "`dgate credential list {}` shows the credentials",
+            target.key()
+        );
+        api.call(Method::DELETE, &path, None)?
+            .or_fail(&format!("remove credential {id} from {target}"), &hint)?;
+        let gone = json!({"op": "delete", "kind": "credential", "key": target.key(), "id": id});
+        let people = |_: &Value| format!("removed credential {id} from {target}\n");
+        Ok(self.client.output.done(&gone, people)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strips_one_line_break_from_files_only() {
+        let with = |text: &str| json!({"key": text, "basic": {"password": text}});
+        let files = ["key=@a", "basic.password=@-"].map(str::to_owned);
+        for (text, wanted) in [("a\n", "a"), ("a\r\n", "a"), ("a\n\n", "a\n"), ("a ", "a ")] {
+            let mut body = with(text);
+            strip_line_breaks(&mut body, &["key:=@a".to_owned()]);
+            assert_eq!(body, with(text));
+            strip_line_breaks(&mut body, &files);
+            assert_eq!(body, with(wanted));
+        }
+    }
+}

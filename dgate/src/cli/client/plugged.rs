@@ -1,0 +1,256 @@
+//! `dgate plugin add`, `set` and `remove`: change one plugin of a route, service or namespace and keep the others, even
+//! if other clients write at the same time.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use super::failure::Failure;
+use super::http::Api;
+use super::resources::{One, shows_what_there_is};
+use super::target::Target;
+use super::write::warn;
+use super::{Client, fields, plugins};
+use crate::config::Diagnostic;
+use crate::resource::Kind;
+
+/// Maximum number of attempts if other clients change the resource in between.
+const TRIES: u32 = 10;
+
+/// The commands under `dgate plugin`; `dgate list plugins` shows what there is.
+#[derive(clap::Subcommand)]
+pub(in crate::cli) enum Plugin {
+    /// Add a plugin to a route, a service or a namespace
+    ///
+    /// For example: dgate plugin add route orders rate-limit limit=100 window=1m
+    ///
+    /// `dgate get plugin rate-limit` shows its fields.
+    Add(Add),
+    /// Change fields of a plugin's configuration, and keep the others
+    ///
+    /// For example: dgate plugin set route orders rate-limit limit=200
+    Set(Set),
+    /// Remove a plugin
+    Remove(Remove),
+}
+
+/// Arguments of `dgate plugin add`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Add {
+    #[command(flatten)]
+    place: Place,
+    /// Fields of its configuration, written as for `dgate put`
+    #[arg(value_name = "FIELD=VALUE")]
+    fields: Vec<String>,
+    /// Place it before this plugin; by default, it comes last
+    #[arg(long, value_name = "PLUGIN")]
+    before: Option<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// Arguments of `dgate plugin set`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Set {
+    #[command(flatten)]
+    place: Place,
+    /// Fields of its configuration, written as for `dgate patch`
+    #[arg(value_name = "FIELD=VALUE", required = true)]
+    fields: Vec<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// Arguments of `dgate plugin remove`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Remove {
+    #[command(flatten)]
+    place: Place,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// A plugin, and the resource that lists it.
+#[derive(clap::Args)]
+struct Place {
+    #[command(flatten)]
+    one: One,
+    /// The name of the plugin
+    #[arg(value_name = "PLUGIN")]
+    plugin: String,
+}
+
+impl Plugin {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        match self {
+            Self::Add(add) => add.run(),
+            Self::Set(set) => set.run(),
+            Self::Remove(remove) => remove.run(),
+        }
+    }
+}
+
+impl Add {
+    fn run(&self) -> Result<(), Failure> {
+        let (name, target) = (&self.place.plugin, self.place.target()?);
+        let what = format!("add plugin {name} to {target}");
+        let api = self.client.connection.open()?;
+        let schema = plugins::one(&api, name, &what)?["schema"].take();
+        let mut config = json!({});
+        fields::set(&mut config, &self.fields, &schema)?;
+        let new = json!({"name": name, "config": config});
+        let edit = |list: &mut Vec<Value>| {
+            if list.contains(&new) {
+                return Ok(());
+            }
+            if find(list, name).is_some() {
+                let cause = "it already exists with another configuration";
+                return Err(Failure::new(
+                    &what,
+                    cause,
+                    "use `dgate plugin set` to change it",
+                ));
+            }
+            let at = match &self.before {
+                None => list.len(),
+                Some(other) => find(list, other).ok_or_else(|| absent(&what, other, &target))?,
+            };
+            list.insert(at, new.clone());
+            Ok(())
+        };
+        let done = format!("added plugin {name} to {target}");
+        change(&self.client, &api, &target, &what, &done, edit)
+    }
+}
+
+impl Set {
+    fn run(&self) -> Result<(), Failure> {
+        let (name, target) = (&self.place.plugin, self.place.target()?);
+        let what = format!("set plugin {name} of {target}");
+        let api = self.client.connection.open()?;
+        let schema = plugins::one(&api, name, &what)?["schema"].take();
+        let edit = |list: &mut Vec<Value>| {
+            let at = find(list, name).ok_or_else(|| absent(&what, name, &target))?;
+            if find(&list[at + 1..], name).is_some() {
+                let cause = "it is listed more than once";
+                let hint = "use `dgate patch` with 'plugins:=[…]' to write the whole list";
+                return Err(Failure::new(&what, cause, hint));
+            }
+            fields::set(&mut list[at]["config"], &self.fields, &schema)?;
+            without_null(&mut list[at]["config"]);
+            Ok(())
+        };
+        let done = format!("changed plugin {name} of {target}");
+        change(&self.client, &api, &target, &what, &done, edit)
+    }
+}
+
+impl Remove {
+    fn run(&self) -> Result<(), Failure> {
+        let (name, target) = (&self.place.plugin, self.place.target()?);
+        let what = format!("remove plugin {name} from {target}");
+        let edit = |list: &mut Vec<Value>| {
+            let before = list.len();
+            list.retain(|plugin| plugin["name"] != **name);
+            match list.len() < before {
+                true => Ok(()),
+                false => Err(absent(&what, name, &target)),
+            }
+        };
+        let done = format!("removed plugin {name} from {target}");
+        let api = self.client.connection.open()?;
+        change(&self.client, &api, &target, &what, &done, edit)
+    }
+}
+
+impl Place {
+    fn target(&self) -> Result<Target, Failure> {
+        let target = self.one.target()?;
+        match target.kind {
+            Kind::Route | Kind::Service | Kind::Namespace => Ok(target),
+            kind => Err(Failure::usage(
+                format_args!("plugin {} of {target}", self.plugin),
+                format_args!("{} have no plugins", kind.plural()),
+                "plugins belong to routes, services and namespaces; global plugins are in `proxy.plugins` of the \
+                 configuration file",
+            )),
+        }
+    }
+}
+
+fn find(list: &[Value], name: &str) -> Option<usize> {
+    list.iter().position(|plugin| plugin["name"] == name)
+}
+
+fn absent(what: &str, name: &str, target: &Target) -> Failure {
+    let hint = format!(
+        "`dgate get {} {}` shows its plugins",
+        target.kind,
+        target.key()
+    );
+    Failure::new(what, format_args!("{target} has no plugin `{name}`"), hint)
+}
+
+/// `name:=null` removes a field, as in a JSON Merge Patch.
+fn without_null(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, value| !value.is_null());
+        fields.values_mut().for_each(without_null);
+    }
+}
+
+/// Changes the list of plugins. If the resource has changed since it was read, reads it again and repeats the change.
+fn change(
+    client: &Client,
+    api: &Api,
+    target: &Target,
+    what: &str,
+    done: &str,
+    edit: impl Fn(&mut Vec<Value>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let path = target.path();
+    let refused = |problem: Box<super::failure::Problem>| {
+        let hint = match problem.status {
+            StatusCode::NOT_FOUND => shows_what_there_is(target.kind),
+            _ => "nothing was changed; `dgate get plugin NAME` shows the fields of a plugin"
+                .to_owned(),
+        };
+        problem.of(what, hint, |error: &Diagnostic| {
+            format!("  {}", error.detail)
+        })
+    };
+    let mut tries = 1;
+    loop {
+        let mut found = api.get(&path)?.json().map_err(refused)?;
+        let mut list = match found["plugins"].take() {
+            Value::Array(list) => list,
+            _ => Vec::new(),
+        };
+        let before = list.clone();
+        edit(&mut list)?;
+        if list == before {
+            found["plugins"] = list.into();
+            let people = |_: &Value| format!("nothing to change: {target}\n");
+            return Ok(client.output.done(&found, people)?);
+        }
+        let patch = json!({"plugins": list});
+        let answer = api.call_at(
+            Method::PATCH,
+            &path,
+            Some(&patch),
+            found["revision"].as_u64(),
+        )?;
+        if answer.status == StatusCode::PRECONDITION_FAILED && tries < TRIES {
+            // A committed change becomes visible only after it is on disk.
+            sleep(Duration::from_millis(10) * tries);
+            tries += 1;
+            continue;
+        }
+        let value = answer.json().map_err(refused)?;
+        warn(&value);
+        let people = |value: &Value| format!("{done}, revision {}\n", value["revision"]);
+        return Ok(client.output.done(&value, people)?);
+    }
+}

@@ -1,0 +1,95 @@
+//! `dgate list plugins` and `dgate get plugin`: the native plugins of a gateway and their configuration. They are part
+//! of the program and not resources.
+
+use serde_json::Value;
+
+use super::failure::Failure;
+use super::http::Api;
+use super::output::{Form, Output, Paint, harmless, note};
+use super::table::{Table, plain};
+use crate::config::{below, nearest, types};
+
+const HINT: &str = "`dgate list plugins` lists all of them";
+
+/// All plugins from the Admin API.
+fn all(api: &Api, what: &str) -> Result<Vec<Value>, Failure> {
+    let hint = "`dgate healthcheck` checks the gateway";
+    let mut answer = api.get("/api/v1/plugin")?.or_fail(what, hint)?;
+    match answer["items"].take() {
+        Value::Array(items) => Ok(items),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// A plugin by name.
+pub(super) fn one(api: &Api, name: &str, what: &str) -> Result<Value, Failure> {
+    let items = all(api, what)?;
+    if let Some(found) = items.iter().find(|item| item["name"] == name) {
+        return Ok(found.clone());
+    }
+    let known = items.iter().filter_map(|item| item["name"].as_str());
+    let meant = nearest(name, known).map(|meant| format!(", did you mean `{meant}`?"));
+    let cause = format!("unknown plugin `{name}`{}", meant.unwrap_or_default());
+    Err(Failure::new(what, cause, HINT))
+}
+
+/// The output of `dgate list plugins`.
+pub(super) fn list(api: &Api, limit: Option<usize>, output: &Output) -> Result<(), Failure> {
+    let mut items = all(api, "list plugins")?;
+    items.truncate(limit.unwrap_or(usize::MAX));
+    let people = |items: &Value| {
+        let mut table = Table::new(vec!["name", "does"]);
+        for item in items.as_array().into_iter().flatten() {
+            table.row(vec![plain(&item["name"]), description(&item["schema"])]);
+        }
+        match table.is_empty() {
+            true => String::new(),
+            false => table.text(),
+        }
+    };
+    output.show(&items.into(), people)?;
+    if output.form == Form::Table && !output.quiet {
+        note("add them to a route, a service or a namespace: `dgate get plugin NAME` shows how");
+    }
+    Ok(())
+}
+
+/// The output of `dgate get plugin NAME`.
+pub(super) fn get(api: &Api, name: &str, output: &Output) -> Result<(), Failure> {
+    let plugin = one(api, name, &format!("get plugin {name}"))?;
+    Ok(output.show(&plugin, describe)?)
+}
+
+/// The description of a plugin, the command that adds it, and its configuration fields.
+fn describe(plugin: &Value) -> String {
+    let schema = &plugin["schema"];
+    let (paint, name) = (Paint::for_stdout(), harmless(&plain(&plugin["name"])));
+    let mut text = format!("{}\n{}\n\n", paint.bold(&name), description(schema));
+    for place in ["route", "service", "namespace"] {
+        text += &format!("dgate plugin add {place} KEY {name} [FIELD=VALUE…]\n");
+    }
+    let required = |field: &String| {
+        let required = schema["required"].as_array();
+        required.is_some_and(|required| required.iter().any(|name| name == field))
+    };
+    let fields = schema["properties"].as_object();
+    let mut fields: Vec<_> = fields.into_iter().flat_map(|map| map.keys()).collect();
+    fields.sort_by_key(|field| !required(field));
+    for name in fields {
+        let field = below(schema, &[name]).unwrap_or(&Value::Null);
+        let mut kinds = types(field, schema);
+        // Omitting the field has the same effect.
+        kinds.remove("null");
+        let mut kind = kinds.into_iter().collect::<Vec<_>>().join(" or ");
+        if required(name) {
+            kind += ", required";
+        }
+        let name = paint.bold(&harmless(name));
+        text += &format!("\n{name} ({kind})\n    {}\n", description(field));
+    }
+    text
+}
+
+fn description(schema: &Value) -> String {
+    harmless(schema["description"].as_str().unwrap_or_default())
+}

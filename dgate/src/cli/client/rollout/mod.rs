@@ -1,0 +1,160 @@
+//! `dgate rollout`: starts, shows and controls rollouts.
+
+mod start;
+mod view;
+mod watch;
+
+pub(super) use start::with_defaults;
+
+use std::process::ExitCode;
+
+use http::Method;
+use serde_json::Value;
+
+use super::Client;
+use super::failure::Failure;
+use super::http::Api;
+use super::output::{Form, note};
+use super::resources::pages;
+use super::table::plain;
+
+const PATH: &str = "/api/v1/rollout";
+
+const HINT: &str = "`dgate rollout list` shows the rollouts";
+
+/// The subcommands.
+#[derive(clap::Subcommand)]
+pub(in crate::cli) enum Rollout {
+    /// Start a rollout of files, and print its id
+    ///
+    /// For example: dgate rollout start -f pricing.yaml --steps 5%,50% --interval 1m --watch
+    Start(Box<start::Start>),
+    /// List rollouts, newest first
+    List(List),
+    /// Show a rollout, with the figures of both versions
+    ///
+    /// Without an ID and without a rollout in progress, it shows the newest one.
+    Status(One),
+    /// Follow a rollout until it ends
+    ///
+    /// The exit code is 0 if it completed, and 1 if it was rolled back or aborted. Ctrl-C does not stop the rollout.
+    ///
+    /// Without an ID and without a rollout in progress, it shows the result of the newest one.
+    Watch(One),
+    /// Hold a rollout at its current share
+    Pause(One),
+    /// Continue a paused rollout in the same step, with fresh figures
+    Resume(One),
+    /// Commit the change for all traffic now, regardless of the guard
+    Promote(One),
+    /// Return all traffic to the live version, and discard the change
+    Abort(One),
+}
+
+/// Arguments of `dgate rollout list`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct List {
+    /// Maximum number of rollouts
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
+    limit: usize,
+    #[command(flatten)]
+    client: Client,
+}
+
+/// A rollout, by its id.
+#[derive(clap::Args)]
+pub(in crate::cli) struct One {
+    /// Number of the rollout; optional if only one is in progress
+    #[arg(value_name = "ID")]
+    id: Option<u64>,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Rollout {
+    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+        match self {
+            Self::Start(start) => return start.run(),
+            Self::Watch(one) => {
+                let (api, rollout) = one.read("rollout watch")?;
+                return watch::follow(&api, rollout, &one.client.output);
+            }
+            Self::List(list) => list.run()?,
+            Self::Status(one) => {
+                let (_, rollout) = one.read("rollout status")?;
+                one.client.output.show(&rollout, view::details)?;
+            }
+            Self::Pause(one) => one.act("pause")?,
+            Self::Resume(one) => one.act("resume")?,
+            Self::Promote(one) => one.act("promote")?,
+            Self::Abort(one) => one.act("abort")?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl List {
+    fn run(&self) -> Result<(), Failure> {
+        let (api, output) = (self.client.connection.open()?, &self.client.output);
+        let items = pages(&api, PATH, &[], Some(self.limit), "rollout list")?;
+        if items.is_empty() && output.form == Form::Table {
+            note("no rollouts");
+            return Ok(());
+        }
+        Ok(output.show(&items.into(), view::list)?)
+    }
+}
+
+impl One {
+    fn read(&self, what: &str) -> Result<(Api, Value), Failure> {
+        let api = self.client.connection.open()?;
+        // A rollout can end between `start` and `watch`, and its result is still of interest.
+        let path = self.path(&api, what, <[Value]>::first)?;
+        let rollout = api.get(&path)?.or_fail(what, HINT)?;
+        Ok((api, rollout))
+    }
+
+    fn act(&self, action: &str) -> Result<(), Failure> {
+        let what = format!("rollout {action}");
+        let api = self.client.connection.open()?;
+        let path = self.path(&api, &what, |_| None)?;
+        let answer = api.call(Method::POST, &format!("{path}/{action}"), None)?;
+        let rollout = answer.or_fail(&what, HINT)?;
+        Ok(self.client.output.done(&rollout, view::headline)?)
+    }
+
+    /// The path of the rollout in the Admin API. `fallback` chooses one if there is no id and none is in progress.
+    fn path(
+        &self,
+        api: &Api,
+        what: &str,
+        fallback: fn(&[Value]) -> Option<&Value>,
+    ) -> Result<String, Failure> {
+        if let Some(id) = self.id {
+            return Ok(format!("{PATH}/{id}"));
+        }
+        let all = pages(api, PATH, &[], None, what)?;
+        let active: Vec<_> = all.iter().filter(|r| is_in_progress(r)).collect();
+        if active.len() > 1 {
+            let name = |r: &&Value| format!("{} ({})", r["id"], plain(&r["namespace"]));
+            let names: Vec<_> = active.iter().map(name).collect();
+            let cause = format!("several rollouts are in progress: {}", names.join(", "));
+            return Err(Failure::new(
+                what,
+                cause,
+                format!("name one: dgate {what} ID"),
+            ));
+        }
+        let found = active.first().copied().or_else(|| fallback(&all));
+        let none = || Failure::new(what, "no rollout is in progress", HINT);
+        found.map(path_of).ok_or_else(none)
+    }
+}
+
+fn path_of(rollout: &Value) -> String {
+    format!("{PATH}/{}", rollout["id"].as_u64().unwrap_or_default())
+}
+
+fn is_in_progress(rollout: &Value) -> bool {
+    matches!(rollout["status"].as_str(), Some("running" | "paused"))
+}

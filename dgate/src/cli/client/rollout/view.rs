@@ -1,0 +1,193 @@
+//! Formats rollouts for people.
+
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::is_in_progress;
+use crate::cli::client::changes;
+use crate::cli::client::output::{Paint, harmless};
+use crate::cli::client::table::{self, Table, plain};
+
+/// Width of the bar that shows the share, in characters.
+const BAR: u8 = 20;
+
+/// A table with one row per rollout.
+pub(super) fn list(items: &Value) -> String {
+    let mut rows = Table::new(vec![
+        "id",
+        "namespace",
+        "status",
+        "share",
+        "revision",
+        "created",
+        "author",
+        "message",
+    ]);
+    for item in items.as_array().into_iter().flatten() {
+        let share = is_in_progress(item).then(|| plain(&item["share"]));
+        rows.row(vec![
+            plain(&item["id"]),
+            plain(&item["namespace"]),
+            plain(&item["status"]),
+            share.unwrap_or_default(),
+            plain(&item["revision"]),
+            table::time(&item["created_at"]),
+            plain(&item["author"]),
+            plain(&item["message"]),
+        ]);
+    }
+    rows.text()
+}
+
+/// The state in one line: `rollout 7 running at 10% (step 2 of 3)`.
+pub(super) fn headline(rollout: &Value) -> String {
+    let (id, status) = (&rollout["id"], plain(&rollout["status"]).replace('_', " "));
+    if status == "completed" {
+        return format!("rollout {id} completed: revision {}\n", rollout["revision"]);
+    }
+    let (share, (step, steps)) = (plain(&rollout["share"]), position(rollout));
+    let mut line = format!("rollout {id} {status} at {share} (step {step} of {steps})");
+    if let Some(reason) = rollout["reason"].as_str() {
+        line += &format!(": {reason}");
+    }
+    harmless(&line) + "\n"
+}
+
+/// The current step, counted from 1, and the number of steps.
+fn position(rollout: &Value) -> (u64, u64) {
+    let steps = rollout["steps"].as_array().map_or(0, Vec::len);
+    (rollout["step"].as_u64().unwrap_or(0) + 1, steps as u64)
+}
+
+/// State, settings, changes and figures.
+pub(super) fn details(rollout: &Value) -> String {
+    let limits = rollout["guard"].as_object().into_iter().flatten();
+    let guard: Vec<_> = limits
+        .map(|(name, value)| format!("{name}={}", plain(value)))
+        .collect();
+    let mut text = headline(rollout);
+    for (label, value) in [
+        ("namespace", plain(&rollout["namespace"])),
+        ("created", table::time(&rollout["created_at"])),
+        ("author", plain(&rollout["author"])),
+        ("message", plain(&rollout["message"])),
+        ("steps", plain(&rollout["steps"])),
+        ("interval", plain(&rollout["interval"])),
+        ("sticky", plain(&rollout["sticky"])),
+        ("preview header", plain(&rollout["preview"]["header"])),
+        ("guard", guard.join(", ")),
+        ("on failure", plain(&rollout["on_failure"])),
+    ] {
+        if !value.is_empty() {
+            text += &format!("{label}: {}\n", harmless(&value));
+        }
+    }
+    text + "\n" + &changes::list(&rollout["changes"], Paint::for_stdout()) + &panel(rollout)
+}
+
+/// The part that changes all the time: share, time until the next step, and figures. It starts with an empty line.
+pub(super) fn panel(rollout: &Value) -> String {
+    let mut text = String::from("\n");
+    let is_used = |version: &str| rollout["figures"][version]["requests"].as_u64() > Some(0);
+    if is_in_progress(rollout) {
+        let share = harmless(&plain(&rollout["share"]));
+        let next = next(rollout, OffsetDateTime::now_utc());
+        text += &format!("[{}] {share}, {next}\n", bar(&share));
+    } else if !is_used("live") && !is_used("candidate") {
+        return String::new();
+    }
+    let mut rows = Table::new(vec![
+        "version",
+        "requests",
+        "errors",
+        "p99",
+        "module limits",
+    ]);
+    for version in ["live", "candidate"] {
+        let figures = &rollout["figures"][version];
+        let errors = match (figures["errors"].as_f64(), figures["requests"].as_f64()) {
+            (Some(errors), Some(all)) if errors > 0.0 && all > 0.0 => {
+                format!("{errors} ({:.1}%)", 100.0 * errors / all)
+            }
+            _ => plain(&figures["errors"]),
+        };
+        let p99 = figures["latency_p99_ms"].as_f64();
+        rows.row(vec![
+            version.to_owned(),
+            plain(&figures["requests"]),
+            errors,
+            p99.map_or("-".to_owned(), |ms| format!("{ms:.1} ms")),
+            plain(&figures["module_limits"]),
+        ]);
+    }
+    text + &rows.text()
+}
+
+fn bar(share: &str) -> String {
+    let percent: f64 = share.trim_end_matches('%').parse().unwrap_or(0.0);
+    let is_full = |cell: u8| f64::from(cell) * 100.0 < percent * f64::from(BAR);
+    (0..BAR)
+        .map(|cell| if is_full(cell) { '#' } else { '.' })
+        .collect()
+}
+
+/// What a rollout in progress waits for.
+fn next(rollout: &Value, now: OffsetDateTime) -> String {
+    if rollout["status"] == "paused" {
+        return "paused until resume, promote or abort".to_owned();
+    }
+    let (step, steps) = position(rollout);
+    let event = if step < steps { "next step" } else { "commit" };
+    let due = rollout["next_at"].as_str();
+    let due = due.and_then(|due| OffsetDateTime::parse(due, &Rfc3339).ok());
+    let mut waits = Vec::new();
+    match due.map_or(0, |due| (due - now).whole_seconds()) {
+        ..=0 => {}
+        s @ 1..60 => waits.push(format!("{s}s")),
+        s @ 60..3600 => waits.push(format!("{}m {}s", s / 60, s % 60)),
+        s => waits.push(format!("{}h {}m", s / 3600, s % 3600 / 60)),
+    }
+    let count = |value: &Value| value.as_u64().unwrap_or(0);
+    let served = count(&rollout["figures"]["candidate"]["requests"]);
+    match count(&rollout["guard"]["min_requests"]).saturating_sub(served) {
+        0 => {}
+        1 => waits.push("1 candidate request".to_owned()),
+        missing => waits.push(format!("{missing} candidate requests")),
+    }
+    match waits.is_empty() {
+        true => format!("{event} is due"),
+        false => format!("{event} in {}", waits.join(" and ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn says_what_the_next_step_waits_for() {
+        for (step, due, served, wanted) in [
+            (
+                0,
+                Some("00:01:05"),
+                150,
+                "next step in 1m 5s and 50 candidate requests",
+            ),
+            (0, Some("00:00:00"), 199, "next step in 1 candidate request"),
+            (1, Some("02:30:00"), 900, "commit in 2h 30m"),
+            (1, None, 200, "commit is due"),
+        ] {
+            let rollout = json!({"status": "running", "step": step, "steps": ["1%", "5%"], "guard": {"min_requests": 200},
+                "next_at": due.map(|time| format!("1970-01-01T{time}Z")), "figures": {"candidate": {"requests": served}}});
+            assert_eq!(next(&rollout, OffsetDateTime::UNIX_EPOCH), wanted);
+        }
+    }
+
+    #[test]
+    fn the_bar_is_empty_only_without_a_share() {
+        let full = ["0%", "0.1%", "50%", "100%"].map(|share| bar(share).matches('#').count());
+        assert_eq!(full, [0, 1, 10, 20]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Shortens the time without a leader. With the timers of openraft alone, a node that lacks entries can be the first
+//! candidate, and the election then takes several rounds.
+//!
+//! When the leader is silent, the voters compare their logs, and the one with the newest log starts the election. This
+//! affects only the time: openraft decides who wins, and its timers go on.
+
+use super::Cluster;
+use super::peers::Recipient;
+use super::wire::{self, Standing};
+use openraft::storage::RaftLogStorage;
+use openraft::{LogId, ServerState};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+impl Cluster {
+    /// Whether this node follows a leader, and how long it still waits for that leader or for a running election.
+    async fn lease(&self) -> Option<(bool, Duration)> {
+        let longest = self.config.election_timeout[1].get();
+        let lease = self.raft.with_raft_state(move |state| {
+            let silence = state.vote_last_modified().map(|at| at.elapsed());
+            (
+                state.vote_ref().is_committed(),
+                longest.saturating_sub(silence.unwrap_or_default()),
+            )
+        });
+        lease.await.ok()
+    }
+
+    /// What this node would do in an election.
+    pub(super) async fn standing(&self) -> Standing {
+        if self.raft.metrics().borrow().state == ServerState::Leader {
+            return Standing::Leads;
+        }
+        let lease = self.lease().await;
+        let is_free = lease.is_some_and(|(follows, left)| !follows || left.is_zero());
+        match self.log.clone().get_log_state().await {
+            Ok(log) if is_free && self.machine.has_state() => Standing::Votes {
+                last: log.last_log_id.map(Into::into),
+            },
+            _ => Standing::Refuses,
+        }
+    }
+
+    async fn ask_standing(&self, id: u64) -> Option<(u64, Standing)> {
+        let to = Recipient::member(id, self.members().get_node(&id)?);
+        let call = self
+            .peers
+            .call_to(&to, "standing", wire::message(&()), self.patience());
+        let frames = timeout(2 * self.config.heartbeat.get(), call)
+            .await
+            .ok()?
+            .ok()?;
+        Some((id, wire::head(&frames).ok()?))
+    }
+
+    /// Whether a majority would vote, and this node has the newest log among them.
+    async fn is_best_candidate(&self) -> bool {
+        let voters: Vec<u64> = self.members().voter_ids().collect();
+        let own = self.standing().await;
+        if !voters.contains(&self.id) || !matches!(own, Standing::Votes { .. }) {
+            return false;
+        }
+        let others = voters.iter().filter(|id| **id != self.id);
+        let asked: Vec<_> = others.map(|id| self.ask_standing(*id)).collect();
+        let answers = futures_util::future::join_all(asked).await;
+        let mut logs = Vec::new();
+        for (id, standing) in answers.into_iter().flatten().chain([(self.id, own)]) {
+            match standing {
+                // It is slow, or hands over to a node of its choice.
+                Standing::Leads => return false,
+                Standing::Votes { last } => logs.push((last.map(LogId::<u64>::from), id)),
+                Standing::Refuses => {}
+            }
+        }
+        2 * logs.len() > voters.len() && logs.iter().max().is_some_and(|(_, id)| *id == self.id)
+    }
+
+    /// Starts an election whenever the leader is lost and this node is the best candidate.
+    pub(super) async fn stand_by(self: Arc<Self>) {
+        while let Some((_, left)) = self.lease().await {
+            if left.is_zero()
+                && !self.leads()
+                && !self.is_removed()
+                && self.is_best_candidate().await
+                && self.lease().await.is_some_and(|(_, left)| left.is_zero())
+            {
+                let _ = self.raft.trigger().elect().await;
+            }
+            sleep(left.max(self.config.heartbeat.get())).await;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Syncs that run beside other work, so that a write waits for the disk only once.
+//!
+//! - A leader sends entries while it syncs them (Ongaro's thesis, 10.2.1). openraft counts them as durable at once, so
+//!   it gets the answer of another node only after [`Flush::up_to`]. Concurrent writes share that sync.
+//! - Applied documents are synced a moment later. After a crash, the node applies them again from its log.
+
+use super::host;
+use crate::ledger::Ledger;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// How long applied documents wait for their sync.
+const DELAY: Duration = Duration::from_millis(50);
+
+/// Heartbeats wait for a sync that takes longer than this, so that a leader with a hanging disk gives way.
+const OVERDUE: Duration = Duration::from_secs(1);
+
+pub(super) struct Flush {
+    ledger: Arc<Ledger>,
+    /// The indexes and times of entries that may not be durable, in the order of their writes.
+    unsynced: Mutex<Vec<(u64, Instant)>>,
+    turn: tokio::sync::Mutex<()>,
+    applied: Notify,
+}
+
+impl Flush {
+    pub(super) fn new(ledger: Arc<Ledger>) -> Self {
+        Self {
+            ledger,
+            unsynced: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+            applied: Notify::new(),
+        }
+    }
+
+    /// Notes an entry that was written without a sync.
+    pub(super) fn defer(&self, index: u64) {
+        self.unsynced.lock().push((index, Instant::now()));
+    }
+
+    /// Returns when the log is durable up to an index.
+    pub(super) async fn up_to(&self, index: u64) -> io::Result<()> {
+        let is_due = || {
+            self.unsynced
+                .lock()
+                .iter()
+                .any(|(at, written)| *at <= index || written.elapsed() > OVERDUE)
+        };
+        if is_due() {
+            let _turn = self.turn.lock().await;
+            if is_due() {
+                let covered = self.unsynced.lock().len();
+                self.sync().await?;
+                self.unsynced.lock().drain(..covered);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that documents were applied without a sync.
+    pub(super) fn soon(&self) {
+        self.applied.notify_one();
+    }
+
+    /// Syncs applied documents.
+    pub(super) async fn run(&self) {
+        loop {
+            self.applied.notified().await;
+            tokio::time::sleep(DELAY).await;
+            // After a failure, the store rejects the next write, which stops the node with the reason.
+            let _ = self.sync().await;
+        }
+    }
+
+    async fn sync(&self) -> io::Result<()> {
+        let ledger = self.ledger.clone();
+        host::blocking(move || ledger.sync())
+            .await?
+            .map_err(io::Error::other)
+    }
+}

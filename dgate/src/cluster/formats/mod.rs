@@ -1,0 +1,106 @@
+//! Messages and entries as running clusters have them, with one frame on each line. During an upgrade, this release
+//! must read them and write what the previous one reads. Add files for a new format, and never change these.
+
+use super::snapshot::Incoming;
+use super::tests::Builder;
+use super::types::{Command, Position, Work};
+use super::wire;
+use crate::resource::Key;
+use bytes::Bytes;
+use dgate_core::quota::{Claim, Grant};
+use openraft::RaftLogReader;
+use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
+use openraft::testing::StoreBuilder;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const APPEND: &str = include_str!("v1-append.txt");
+
+fn framed(lines: &str) -> Bytes {
+    let frame = |line: &str| [&(line.len() as u32).to_be_bytes()[..], line.as_bytes()].concat();
+    lines.lines().flat_map(frame).collect()
+}
+
+fn rewritten<T: Serialize + DeserializeOwned>(text: &str) -> Bytes {
+    wire::message(&wire::head::<T>(&wire::frames(framed(text)).unwrap()).unwrap())
+}
+
+/// Whether `new` has all fields of `old`, with the same values.
+fn extends(new: &Value, old: &Value) -> bool {
+    match old {
+        Value::Object(fields) => fields.iter().all(|(name, old)| extends(&new[name], old)),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .all(|(at, old)| extends(&new[at], old)),
+        _ => new == old,
+    }
+}
+
+#[test]
+fn messages_keep_their_format() {
+    for line in include_str!("v1-messages.txt").lines() {
+        let (kind, text) = line.split_once(' ').unwrap();
+        let written = match kind {
+            "appended" => rewritten::<wire::Appended>(text),
+            "election" => rewritten::<wire::Election>(text),
+            "taken" => rewritten::<wire::Taken>(text),
+            "read" => rewritten::<wire::ReadFrom>(text),
+            "status" => rewritten::<wire::NodeStatus>(text),
+            "change" => rewritten::<wire::Change>(text),
+            "changed" => rewritten::<wire::Changed>(text),
+            "position" => rewritten::<Position>(text),
+            "standing" => rewritten::<wire::Standing>(text),
+            "claim" => rewritten::<Claim>(text),
+            "grant" => rewritten::<Grant>(text),
+            _ => panic!("unknown kind: {line}"),
+        };
+        assert_eq!(written, framed(text));
+    }
+}
+
+#[test]
+fn commands_keep_their_fields() {
+    let json = |command: &Command| serde_json::from_str::<Value>(&command.0[33..]).unwrap();
+    for line in APPEND.lines().skip(1) {
+        let old = Command(line.into());
+        let new = match old.read().unwrap() {
+            (id, Work::Change(entry)) => Command::change(id, &entry),
+            (id, Work::Retire(node)) => Command::retire(id, node),
+        };
+        assert!(
+            new.kind() == old.kind() && extends(&json(&new), &json(&old)),
+            "{}",
+            new.0
+        );
+    }
+}
+
+#[tokio::test]
+async fn follows_a_leader_of_the_previous_release() {
+    let (_dir, mut log, mut machine) = Builder.build().await.unwrap();
+    let message = [framed(include_str!("v1-snapshot.txt")), framed("\n")].concat();
+    let incoming = Incoming::new(&machine).unwrap().write(&message).unwrap();
+    let (_, snapshot) = incoming.finish().unwrap();
+    machine
+        .install_snapshot(&snapshot.meta, snapshot.snapshot)
+        .await
+        .unwrap();
+
+    let mut request = wire::read_append(&wire::frames(framed(APPEND)).unwrap()).unwrap();
+    log.blocking_append(std::mem::take(&mut request.entries))
+        .await
+        .unwrap();
+    request.entries = log.try_get_log_entries(4..10).await.unwrap();
+    assert_eq!(wire::append(&request), framed(APPEND));
+
+    machine.apply(request.entries).await.unwrap();
+    let document = log
+        .ledger
+        .document(&Key::document("shop", "carts", "a"))
+        .unwrap()
+        .unwrap();
+    assert_eq!((document.version, &*document.data), (1, "1"));
+    assert_eq!(machine.position().removed(), [9]);
+}

@@ -1,0 +1,226 @@
+//! The listener for the other nodes. Only nodes with a certificate of the authority, or with the secret, are heard.
+
+use super::Cluster;
+use super::peers::{CLUSTER, RECIPIENT};
+use super::tls::Trust;
+use super::types::Command;
+use super::wire::{self, Appended, Body, Change, Election, PREFIX};
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+
+const HANDSHAKE: Duration = Duration::from_secs(5);
+
+/// The interval of pings, which end the connections of nodes that have disappeared.
+const PING: Duration = Duration::from_secs(20);
+
+/// Connections that are accepted at the same time.
+const MAX: usize = 256;
+
+/// Why a message is rejected.
+type Refused = (StatusCode, String);
+
+pub(super) async fn serve(listener: TcpListener, cluster: Arc<Cluster>) {
+    let room = Arc::new(tokio::sync::Semaphore::new(MAX));
+    loop {
+        let Ok(permit) = room.clone().acquire_owned().await else {
+            return;
+        };
+        let Ok((stream, peer)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let cluster = cluster.clone();
+        tokio::spawn(async move {
+            if let Err(error) = connection(stream, cluster).await {
+                tracing::debug!(%peer, %error, "a connection of the cluster ended");
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn connection(stream: TcpStream, cluster: Arc<Cluster>) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    match &*cluster.peers.trust() {
+        Trust::Secret(_) => requests(stream, cluster).await,
+        Trust::Certificates { server, .. } => {
+            let acceptor = tokio_rustls::TlsAcceptor::from(server.clone());
+            let accepted = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await;
+            let stream = accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            requests(stream, cluster).await
+        }
+    }
+}
+
+async fn requests<S>(stream: S, cluster: Arc<Cluster>) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let service = service_fn(move |request: Request<Incoming>| {
+        let cluster = cluster.clone();
+        async move {
+            let (status, body) = match answer(&cluster, request.map(wire::incoming)).await {
+                Ok(body) => (StatusCode::OK, body),
+                Err((status, text)) => (status, Bytes::from(text)),
+            };
+            let mut response = Response::new(Full::new(body));
+            *response.status_mut() = status;
+            Ok::<_, Infallible>(response)
+        }
+    });
+    http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(16 << 20)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+        .map_err(io::Error::other)
+}
+
+/// Checks that a message comes from this cluster, and is meant for this node.
+fn admit(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> {
+    let text = |name: &str| {
+        let value = request
+            .headers()
+            .get(name)
+            .and_then(|value| value.to_str().ok());
+        value.unwrap_or_default().to_owned()
+    };
+    if let Trust::Secret(secret) = &*cluster.peers.trust() {
+        let given = text(header::AUTHORIZATION.as_str());
+        if aws_lc_rs::constant_time::verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
+            .is_err()
+        {
+            return Err((StatusCode::UNAUTHORIZED, "wrong cluster.secret".to_owned()));
+        }
+    }
+    let (theirs, ours) = (text(CLUSTER), cluster.machine.cluster());
+    if !theirs.is_empty() && !ours.is_empty() && theirs != ours {
+        let detail = "the two nodes have the data of different clusters: correct the address, or join with an empty storage.path";
+        return Err((StatusCode::CONFLICT, detail.to_owned()));
+    }
+    // A node at the address of a lost one must not vote or acknowledge in its name.
+    if let Some((id, storage)) = text(RECIPIENT).split_once('/')
+        && storage != cluster.me.storage
+    {
+        let detail = match id == cluster.id.to_string() {
+            true => super::members::lost_storage(cluster.id),
+            false => format!("this is node {}, not node {id}", cluster.id),
+        };
+        return Err((StatusCode::CONFLICT, detail));
+    }
+    Ok(())
+}
+
+fn malformed(error: impl std::fmt::Display) -> Refused {
+    (StatusCode::BAD_REQUEST, error.to_string())
+}
+
+fn command(frames: &[Bytes]) -> Result<Command, Refused> {
+    let frame = frames
+        .first()
+        .ok_or_else(|| malformed("the command is missing"))?;
+    Ok(Command(
+        std::str::from_utf8(frame).map_err(malformed)?.into(),
+    ))
+}
+
+/// Answers a message of another node.
+pub(super) async fn answer(
+    cluster: &Arc<Cluster>,
+    request: Request<Body>,
+) -> Result<Bytes, Refused> {
+    admit(cluster, &request)?;
+    let name = request
+        .uri()
+        .path()
+        .strip_prefix(PREFIX)
+        .unwrap_or_default()
+        .to_owned();
+    // These would pile up in the queue of openraft, which waits for the disk.
+    if matches!(&*name, "append" | "vote" | "snapshot" | "standing")
+        && let Some(error) = cluster.machine.disk().full()
+    {
+        return Err((StatusCode::INSUFFICIENT_STORAGE, error.to_string()));
+    }
+    if name == "snapshot" {
+        return super::snapshot::receive(cluster, request.into_body())
+            .await
+            .map_err(malformed);
+    }
+    let body = wire::collect(request.into_body())
+        .await
+        .map_err(malformed)?;
+    let frames = wire::frames(body).map_err(malformed)?;
+    let failed =
+        |error: &dyn std::fmt::Display| (StatusCode::SERVICE_UNAVAILABLE, error.to_string());
+    Ok(match &*name {
+        "append" => {
+            let request = wire::read_append(&frames).map_err(malformed)?;
+            cluster
+                .committed
+                .fetch_max(request.leader_commit.map_or(0, |id| id.index), Relaxed);
+            let response = cluster.raft.append_entries(request).await;
+            wire::message(&Appended::from(response.map_err(|e| failed(&e))?))
+        }
+        // Without the state, this node cannot know whether the candidate has every acknowledged change.
+        "vote" if !cluster.machine.has_state() => {
+            return Err((
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node has no state yet".to_owned(),
+            ));
+        }
+        "vote" => {
+            let request: Election = wire::head(&frames).map_err(malformed)?;
+            let response = cluster.raft.vote(request.into()).await;
+            wire::message(&Election::from(response.map_err(|e| failed(&e))?))
+        }
+        "write" => wire::message(&cluster.lead(command(&frames)?).await),
+        "parse" => wire::message(&command(&frames)?.read().err()),
+        "read" => wire::message(&cluster.read_index().await),
+        "status" => wire::message(&cluster.own_status()),
+        "figures" => wire::message(&cluster.control.own_figures()),
+        "standing" => wire::message(&cluster.standing().await),
+        "claim" => {
+            let claims: Vec<_> = wire::head(&frames).map_err(malformed)?;
+            wire::message(&cluster.grant(&claims))
+        }
+        "buckets" => {
+            let changes = wire::head(&frames).map_err(malformed)?;
+            cluster.buckets.lock().merge(changes);
+            wire::message(&())
+        }
+        "change" => {
+            let change: Change = wire::head(&frames).map_err(malformed)?;
+            wire::message(&cluster.change_here(change).await)
+        }
+        "elect" => {
+            cluster
+                .raft
+                .trigger()
+                .elect()
+                .await
+                .map_err(|e| failed(&e))?;
+            wire::message(&())
+        }
+        _ => {
+            return Err((
+                StatusCode::NOT_FOUND,
+                "this release does not know the message".to_owned(),
+            ));
+        }
+    })
+}

@@ -1,0 +1,305 @@
+//! The log and the vote of this node, in the same store as its state. What was acknowledged survives `kill -9` and a power
+//! failure. Commands are encrypted, because they contain secrets.
+
+use super::host;
+use super::machine::Machine;
+use super::types::{Ballot, Head, LogEntry, Place, StorageError, Types};
+use crate::ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as place_of};
+use crate::store::Batch;
+use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
+use openraft::{EntryPayload, LogId, OptionalSend, RaftLogReader, StorageIOError, Vote};
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+pub(super) const VOTE: &[u8] = b"raft/vote";
+pub(super) const PURGED: &[u8] = b"raft/purged";
+
+/// A message to another node has about this many bytes of commands, or one command.
+const BATCH: usize = 256 << 10;
+
+/// A write of up to this many bytes takes less time than the change to another thread.
+const SMALL: usize = 8 << 10;
+
+/// The log of this node. It does not store how far the log is committed: after a start, the leader says so.
+#[derive(Clone)]
+pub(super) struct LogStore {
+    pub(super) ledger: Arc<Ledger>,
+    pub(super) machine: Machine,
+    /// The id of this node.
+    pub(super) id: u64,
+    /// Whether only applied entries are purged. The test suite of openraft purges others too.
+    pub(super) purges_applied: bool,
+    /// The last vote that was saved since the start.
+    vote: Vote<u64>,
+    /// The index of the last appended entry that is not a command: the start of a term, or a change of the members.
+    barrier: u64,
+}
+
+type Result<T> = std::result::Result<T, StorageError>;
+
+fn reading(error: impl std::error::Error + 'static) -> StorageError {
+    StorageIOError::read_logs(openraft::AnyError::new(&error)).into()
+}
+
+fn writing(error: impl std::error::Error + 'static) -> StorageError {
+    StorageIOError::write_logs(openraft::AnyError::new(&error)).into()
+}
+
+/// The key of an entry.
+pub(super) fn at(index: u64) -> Vec<u8> {
+    [ENTRIES, &index.to_be_bytes()].concat()
+}
+
+/// The key after all entries.
+fn end() -> Vec<u8> {
+    b"raft/log0".to_vec()
+}
+
+impl LogStore {
+    pub(super) fn new(id: u64, ledger: Arc<Ledger>, machine: Machine) -> Self {
+        Self {
+            ledger,
+            machine,
+            id,
+            purges_applied: true,
+            vote: Vote::default(),
+            barrier: u64::MAX,
+        }
+    }
+
+    /// Whether this node leads, and needs the answer of another node to commit an entry.
+    fn leads_others(&self) -> bool {
+        self.vote.is_committed()
+            && self.vote.leader_id().node_id == self.id
+            && self.machine.read(|position| {
+                // The applied members are the current ones only behind the barrier.
+                position.applied.is_some_and(|at| at.index >= self.barrier)
+                    && position
+                        .roster
+                        .groups()
+                        .iter()
+                        .any(|voters| voters.len() > 1)
+            })
+    }
+
+    fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>> {
+        let bytes = self.ledger.storage().0.get(key).map_err(reading)?;
+        let read = bytes.map(|bytes| serde_json::from_slice(&bytes));
+        read.transpose().map_err(reading)
+    }
+
+    /// Writes a batch. While the disk is full, it waits: a leader then sends no heartbeats, and another node takes over.
+    async fn write(&self, batch: Batch) -> Result<()> {
+        let this = self.clone();
+        let write = move || {
+            this.machine
+                .disk()
+                .write(&**this.ledger.storage().0, &batch)
+        };
+        host::blocking(write)
+            .await
+            .map_err(writing)?
+            .map_err(writing)
+    }
+
+    /// Like [`Self::write`], and returns when this and all earlier writes are durable.
+    async fn write_durably(&self, batch: Batch) -> Result<()> {
+        let this = self.clone();
+        let write = move || {
+            let store = &**this.ledger.storage().0;
+            this.machine
+                .disk()
+                .write(store, &batch)
+                .and_then(|()| store.sync())
+        };
+        host::blocking(write)
+            .await
+            .map_err(writing)?
+            .map_err(writing)
+    }
+
+    fn entries(&self, from: u64, to: Option<u64>, bytes: usize) -> Result<Vec<LogEntry>> {
+        if to.is_some_and(|to| to <= from) {
+            return Ok(Vec::new());
+        }
+        let (store, codec) = self.ledger.storage();
+        let end = to.map_or_else(end, at);
+        let (mut stored, mut size) = (Vec::new(), 0);
+        let mut visit = |_: &[u8], value: &[u8]| {
+            size += value.len();
+            let first = stored.is_empty();
+            if first || size <= bytes {
+                stored.push(value.to_vec());
+            }
+            size <= bytes
+        };
+        store
+            .scan(&at(from), Some(&end), &mut visit)
+            .map_err(reading)?;
+        let entry = |value: Vec<u8>| {
+            let line = value
+                .iter()
+                .position(|byte| *byte == b'\n')
+                .unwrap_or(value.len());
+            let (head, text) = value.split_at(line);
+            let head: Head = serde_json::from_slice(head).map_err(reading)?;
+            let text = match head.has_text() {
+                false => None,
+                true => {
+                    let text = String::from_utf8_lossy(&text[1..]);
+                    Some(
+                        codec
+                            .open(&place_of(head.place.index), &text)
+                            .map_err(reading)?,
+                    )
+                }
+            };
+            Ok(head.entry(text))
+        };
+        stored.into_iter().map(entry).collect()
+    }
+
+    fn remove(&self, from: u64, to: Option<u64>, batch: &mut Batch) -> Result<()> {
+        let end = to.map_or_else(end, at);
+        let mut visit = |key: &[u8], _: &[u8]| {
+            batch.delete(key);
+            true
+        };
+        let store = self.ledger.storage().0;
+        store
+            .scan(&at(from), Some(&end), &mut visit)
+            .map_err(reading)
+    }
+}
+
+impl RaftLogReader<Types> for LogStore {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<LogEntry>> {
+        let from = match range.start_bound() {
+            Bound::Included(from) => *from,
+            Bound::Excluded(from) => from + 1,
+            Bound::Unbounded => 0,
+        };
+        let to = match range.end_bound() {
+            Bound::Included(to) => to.checked_add(1),
+            Bound::Excluded(to) => Some(*to),
+            Bound::Unbounded => None,
+        };
+        self.entries(from, to, usize::MAX)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>> {
+        self.entries(start, Some(end), BATCH)
+    }
+}
+
+impl RaftLogStorage<Types> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<Types>> {
+        let purged: Option<Place> = self.get(PURGED)?;
+        let mut last = None;
+        let mut visit = |_: &[u8], value: &[u8]| {
+            last = Some(value.to_vec());
+            false
+        };
+        let store = self.ledger.storage().0;
+        store
+            .scan_back(&at(0), Some(&end()), &mut visit)
+            .map_err(reading)?;
+        let last = match last {
+            None => purged,
+            Some(value) => {
+                let head = value
+                    .split(|byte| *byte == b'\n')
+                    .next()
+                    .unwrap_or_default();
+                let head: Head = serde_json::from_slice(head).map_err(reading)?;
+                Some(head.place)
+            }
+        };
+        Ok(LogState {
+            last_purged_log_id: purged.map(Into::into),
+            last_log_id: last.map(Into::into),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<()> {
+        let mut batch = Batch::new();
+        batch.put(
+            VOTE,
+            serde_json::to_vec(&Ballot::from(*vote)).map_err(writing)?,
+        );
+        self.vote = *vote;
+        self.write_durably(batch).await
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>> {
+        let vote = self.get::<Ballot>(VOTE)?.map(Vote::from);
+        // A restarted leader needs a new election. It does not know how far its log was committed, and with an older copy
+        // of its storage it would write other entries under the same numbers.
+        Ok(vote.map(|vote| match vote.leader_id().node_id == self.id {
+            true => Vote::new(vote.leader_id().term, self.id),
+            false => vote,
+        }))
+    }
+
+    async fn append<I>(&mut self, entries: I, done: LogFlushed<Types>) -> Result<()>
+    where
+        I: IntoIterator<Item = LogEntry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let codec = self.ledger.storage().1;
+        let mut batch = Batch::new();
+        let mut first = u64::MAX;
+        for entry in entries {
+            first = first.min(entry.log_id.index);
+            if !matches!(entry.payload, EntryPayload::Normal(_)) {
+                self.barrier = entry.log_id.index;
+            }
+            let (head, text) = Head::of(&entry);
+            let mut value = serde_json::to_vec(&head).map_err(writing)?;
+            if let Some(text) = text {
+                value.push(b'\n');
+                value.extend(codec.seal(&place_of(head.place.index), &text).into_bytes());
+            }
+            batch.put(at(head.place.index), value);
+        }
+        if self.leads_others() {
+            if batch.bytes() > SMALL || self.ledger.storage().0.write(batch.clone()).is_err() {
+                self.write(batch).await?;
+            }
+            self.machine.flush().defer(first);
+        } else {
+            self.write_durably(batch).await?;
+        }
+        done.log_io_completed(Ok(()));
+        Ok(())
+    }
+
+    async fn truncate(&mut self, log_id: LogId<u64>) -> Result<()> {
+        let mut batch = Batch::new();
+        self.remove(log_id.index, None, &mut batch)?;
+        self.write(batch).await
+    }
+
+    async fn purge(&mut self, log_id: LogId<u64>) -> Result<()> {
+        // openraft purges while it installs a snapshot. A crash between the two would leave neither the log nor the state.
+        if self.purges_applied {
+            self.machine.reached(log_id.index).await.map_err(writing)?;
+        }
+        let mut batch = Batch::new();
+        self.remove(0, Some(log_id.index + 1), &mut batch)?;
+        let place = serde_json::to_vec(&Place::from(log_id)).map_err(writing)?;
+        batch.put(PURGED, place);
+        self.write(batch).await
+    }
+}

@@ -1,0 +1,427 @@
+//! Who belongs to the cluster: nodes join as learners, get a vote when they have caught up, and are removed for good.
+
+use super::peers::{CallError, Recipient};
+use super::types::{Command, Member};
+use super::wire::{self, Change, Changed};
+use super::{Cluster, random_id};
+use openraft::error::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, ServerState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// A learner gets its vote when it lacks at most this many entries.
+const CLOSE: u64 = 50;
+
+const WITHIN: Duration = Duration::from_secs(5);
+
+/// Why a change of the members was not made.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MembersError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("too few nodes of the cluster can be reached: nothing was changed")]
+    NoQuorum,
+    #[error(
+        "the nodes of the cluster did not answer in time, and the change may still take effect: see `dgate cluster \
+         status`, and repeat it if needed"
+    )]
+    Unconfirmed,
+}
+
+/// How long the leader waits for the status of a node.
+const ANSWER: Duration = Duration::from_secs(2);
+
+pub(super) fn lost_storage(id: u64) -> String {
+    format!(
+        "node {id} has lost its storage: remove it from the cluster, and let it join with another node.id"
+    )
+}
+
+fn refuse<T>(reason: String) -> Result<T, Changed> {
+    Err(Changed::Refused(reason))
+}
+
+/// The answer for a write that openraft has not confirmed.
+fn failed(error: RaftError<u64, ClientWriteError<u64, Member>>) -> Changed {
+    match error {
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
+            Changed::Refused(error.to_string())
+        }
+        _ => Changed::Unconfirmed,
+    }
+}
+
+/// A leader that sends no signs of life and takes no changes, so that another node can be elected.
+struct Silent<'a>(&'a Cluster);
+
+impl<'a> Silent<'a> {
+    fn new(cluster: &'a Cluster) -> Self {
+        cluster.leaving.store(true, Relaxed);
+        cluster.raft.runtime_config().heartbeat(false);
+        Self(cluster)
+    }
+}
+
+impl Drop for Silent<'_> {
+    fn drop(&mut self) {
+        self.0.raft.runtime_config().heartbeat(true);
+        self.0.leaving.store(false, Relaxed);
+    }
+}
+
+impl Cluster {
+    /// Changes the members, on any node.
+    pub(crate) async fn change(&self, change: Change) -> Result<(), MembersError> {
+        let deadline = Instant::now() + WITHIN + self.patience();
+        while Instant::now() < deadline {
+            let changed = match self.leader() {
+                Some((id, _)) if id == self.id => self.change_here(change.clone()).await,
+                Some((_, address)) => match self.ask(&address, &change).await {
+                    Ok(changed) => changed,
+                    Err(CallError::Lost(..)) => Changed::Unconfirmed,
+                    Err(_) => Changed::NotLeader { leader: None },
+                },
+                None => Changed::NotLeader { leader: None },
+            };
+            match changed {
+                Changed::Done { .. } => return Ok(()),
+                Changed::Refused(reason) => return Err(MembersError::Refused(reason)),
+                Changed::NoQuorum => return Err(MembersError::NoQuorum),
+                Changed::Unconfirmed => return Err(MembersError::Unconfirmed),
+                Changed::NotLeader { .. } => sleep(Duration::from_millis(50)).await,
+            }
+        }
+        Err(MembersError::NoQuorum)
+    }
+
+    pub(super) async fn ask(&self, address: &str, change: &Change) -> Result<Changed, CallError> {
+        match self
+            .peers
+            .call(
+                address,
+                "change",
+                wire::message(change),
+                2 * WITHIN + self.patience(),
+            )
+            .await
+        {
+            Ok(frames) => {
+                wire::head(&frames).map_err(|error| CallError::Lost(address.to_owned(), error))
+            }
+            Err(error @ CallError::Rejected(..)) => Ok(Changed::Refused(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Changes the members as the leader.
+    pub(super) async fn change_here(&self, change: Change) -> Changed {
+        if !self.leads() {
+            let leader = self.leader().filter(|(id, _)| *id != self.id);
+            return Changed::NotLeader { leader };
+        }
+        if !self.has_quorum() {
+            return Changed::NoQuorum;
+        }
+        match timeout(WITHIN + self.patience(), self.make(change)).await {
+            Ok(Ok(voter)) => Changed::Done { voter },
+            Ok(Err(answer)) => answer,
+            Err(_) => Changed::Unconfirmed,
+        }
+    }
+
+    /// Makes a change, and says whether the node then has a vote.
+    async fn make(&self, change: Change) -> Result<bool, Changed> {
+        let _turn = self.changing.lock().await;
+        if !self.leads() {
+            return Err(Changed::NotLeader { leader: None });
+        }
+        let members = self.members();
+        let known = |id: u64| {
+            members.get_node(&id).ok_or_else(|| {
+                Changed::Refused(format!("node {id} does not belong to the cluster"))
+            })
+        };
+        match change {
+            Change::Join { id, member, vote } => {
+                self.welcome(id, member).await?;
+                if vote && !self.votes(id) && self.has_caught_up(id) {
+                    return self.promote(id).await;
+                }
+                Ok(self.votes(id))
+            }
+            Change::Add { id, address } => {
+                self.admit(id)?;
+                if let Ok(Member { address, .. }) = known(id) {
+                    return refuse(format!(
+                        "node {id} belongs to the cluster already, at {address}"
+                    ));
+                }
+                self.add(id, &address).await.map(|()| false)
+            }
+            Change::Promote { id } if self.votes(id) => Ok(true),
+            Change::Promote { id } => {
+                self.admit(id)?;
+                self.is_current(id, known(id)?).await?;
+                self.promote(id).await
+            }
+            Change::Demote { id } => {
+                known(id)?;
+                if self.votes(id) {
+                    self.prepare_without(id).await?;
+                    self.apply(ChangeMembers::RemoveVoters(BTreeSet::from([id])), true)
+                        .await?;
+                }
+                Ok(false)
+            }
+            Change::Remove { id } if self.machine.position().removed().contains(&id) => Ok(false),
+            Change::Remove { id } => {
+                known(id)?;
+                if self.votes(id) {
+                    self.prepare_without(id).await?;
+                }
+                let command = Command::retire(&random_id(), id);
+                self.raft.client_write(command).await.map_err(failed)?;
+                self.remove(id).await.map(|()| false)
+            }
+            Change::Transfer { id } if id == self.id => Ok(true),
+            Change::Transfer { id } => {
+                let member = known(id)?;
+                if !self.votes(id) {
+                    return refuse(format!("node {id} has no vote: promote it first"));
+                }
+                self.is_current(id, member).await?;
+                self.hand_over(&Recipient::member(id, member)).await;
+                // The caller repeats the request, and only the new leader confirms it.
+                Err(Changed::NotLeader { leader: None })
+            }
+        }
+    }
+
+    fn votes(&self, id: u64) -> bool {
+        self.members().voter_ids().any(|voter| voter == id)
+    }
+
+    /// Adds a node that asks for it, or notes its new address or release.
+    async fn welcome(&self, id: u64, member: Member) -> Result<(), Changed> {
+        self.admit(id)?;
+        let Some(known) = self.members().get_node(&id).cloned() else {
+            return self.add(id, &member.address).await;
+        };
+        if known == member {
+            return Ok(());
+        }
+        let in_use = format!(
+            "node id {id} is in use by {}: give each node its own node.id",
+            known.address
+        );
+        match (
+            known.storage == member.storage,
+            known.address == member.address,
+        ) {
+            (false, true) => return refuse(lost_storage(id)),
+            (false, false) => return refuse(in_use),
+            (true, false) => {
+                let before = self
+                    .peers
+                    .status(&Recipient::member(id, &known), ANSWER)
+                    .await;
+                if before.is_ok_and(|status| status.member != member) {
+                    return refuse(in_use);
+                }
+                self.greet(id, &member.address).await?;
+            }
+            (true, true) => {}
+        }
+        self.apply(
+            ChangeMembers::SetNodes(BTreeMap::from([(id, member)])),
+            true,
+        )
+        .await
+    }
+
+    /// Whether a node with this id may take part.
+    fn admit(&self, id: u64) -> Result<(), Changed> {
+        if self.machine.position().retired.contains(&id) {
+            return refuse(format!(
+                "node {id} was removed from the cluster: use another node.id, and an empty storage.path"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that a node answers at an address.
+    async fn greet(&self, id: u64, address: &str) -> Result<Member, Changed> {
+        if !crate::config::ClusterConfig::is_address(address) {
+            return refuse(format!("invalid address `{address}`: expected host:port"));
+        }
+        match self.peers.status(&Recipient::any(address), ANSWER).await {
+            Ok(status) if status.id == id => Ok(Member {
+                address: address.to_owned(),
+                ..status.member
+            }),
+            Ok(status) => refuse(format!(
+                "{address} is the address of node {}, not of node {id}",
+                status.id
+            )),
+            Err(error) => refuse(format!("node {id} does not answer: {error}")),
+        }
+    }
+
+    /// Checks that a member runs and has caught up.
+    async fn is_current(&self, id: u64, member: &Member) -> Result<(), Changed> {
+        // After a restart of the node, the leader learns its progress only with the next attempt to reach it.
+        let deadline = Instant::now() + ANSWER;
+        while !self.has_caught_up(id) && Instant::now() < deadline {
+            sleep(Duration::from_millis(50)).await;
+        }
+        match self
+            .peers
+            .status(&Recipient::member(id, member), ANSWER)
+            .await
+        {
+            Ok(_) if self.has_caught_up(id) => Ok(()),
+            Ok(_) => refuse(format!(
+                "node {id} has not caught up yet: try again when its lag is 0"
+            )),
+            Err(error) => refuse(format!("node {id} does not answer: {error}")),
+        }
+    }
+
+    /// Checks that the other voters have a majority without this one, and lets one of them lead.
+    async fn prepare_without(&self, id: u64) -> Result<(), Changed> {
+        let others: Vec<u64> = self
+            .members()
+            .voter_ids()
+            .filter(|voter| *voter != id)
+            .collect();
+        if others.is_empty() {
+            return refuse(format!(
+                "node {id} is the only voter: promote another node first"
+            ));
+        }
+        let seen = self.survey(ANSWER).await;
+        let runs = |voter: &&u64| seen.get(*voter).is_none_or(|seen| seen.error.is_none());
+        if 2 * others.iter().filter(runs).count() <= others.len() {
+            return refuse(format!(
+                "the cluster would have no majority without node {id}: start or remove the unreachable nodes first"
+            ));
+        }
+        if id == self.id {
+            self.leave().await;
+            return Err(Changed::NotLeader { leader: None });
+        }
+        Ok(())
+    }
+
+    async fn add(&self, id: u64, address: &str) -> Result<(), Changed> {
+        let member = self.greet(id, address).await?;
+        self.raft
+            .add_learner(id, member, false)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    async fn promote(&self, id: u64) -> Result<bool, Changed> {
+        self.apply(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
+            .await
+            .map(|()| true)
+    }
+
+    async fn remove(&self, id: u64) -> Result<(), Changed> {
+        let ids = BTreeSet::from([id]);
+        match self.votes(id) {
+            true => self.apply(ChangeMembers::RemoveVoters(ids), false).await,
+            false => self.apply(ChangeMembers::RemoveNodes(ids), false).await,
+        }
+    }
+
+    async fn apply(&self, change: ChangeMembers<u64, Member>, retain: bool) -> Result<(), Changed> {
+        self.raft
+            .change_membership(change, retain)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// The regular work of a leader. It gives way if its disk is full, and finishes interrupted changes of the members.
+    pub(super) async fn maintain(&self) {
+        let Ok(_turn) = self.changing.try_lock() else {
+            return;
+        };
+        if self.machine.disk().full().is_some() || !self.votes(self.id) {
+            return self.leave().await;
+        }
+        if !self.leads() || !self.has_quorum() {
+            return;
+        }
+        let members = self.members();
+        let retired = self
+            .machine
+            .position()
+            .retired
+            .into_iter()
+            .find(|id| members.get_node(id).is_some() && !self.votes(*id));
+        if members.get_joint_config().len() > 1 {
+            let _ = timeout(
+                WITHIN,
+                self.apply(ChangeMembers::AddVoterIds(BTreeSet::new()), true),
+            )
+            .await;
+        } else if let Some(id) = retired {
+            let _ = timeout(WITHIN, self.remove(id)).await;
+        }
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let at = metrics
+            .replication
+            .as_ref()
+            .and_then(|all| all.get(&id)?.map(|id| id.index));
+        at.is_some_and(|at| at + CLOSE >= metrics.last_log_index.unwrap_or(0))
+    }
+
+    /// Lets another node lead. The others elect nobody while they hear from this leader, so it is silent for that long.
+    async fn hand_over(&self, to: &Recipient) {
+        let _silent = Silent::new(self);
+        sleep(self.config.election_timeout[1].get() + self.config.heartbeat.get()).await;
+        if self
+            .peers
+            .call_to(to, "elect", wire::message(&()), ANSWER)
+            .await
+            .is_ok()
+        {
+            let wait = self.raft.wait(Some(ANSWER));
+            let _ = wait
+                .metrics(|now| now.state != ServerState::Leader, "the next leader")
+                .await;
+        }
+    }
+
+    /// Gives up leadership, to the running voter that lacks the least.
+    pub(super) async fn leave(&self) {
+        let metrics = self.raft.metrics().borrow().clone();
+        if metrics.state != ServerState::Leader {
+            return;
+        }
+        let members = metrics.membership_config.membership();
+        let replication = metrics.replication.unwrap_or_default();
+        let runs = |id: &u64| {
+            self.seen
+                .lock()
+                .get(id)
+                .is_none_or(|seen| seen.error.is_none())
+        };
+        let next = members
+            .voter_ids()
+            .filter(|id| *id != self.id)
+            .max_by_key(|id| (runs(id), replication.get(id).copied().flatten()));
+        if let Some(to) = next.and_then(|id| Some(Recipient::member(id, members.get_node(&id)?))) {
+            self.hand_over(&to).await;
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The messages of openraft to another node: entries, votes and snapshots.
+
+use super::{CallError, Peers, Recipient};
+use crate::cluster::host::{self, Task};
+use crate::cluster::types::{Ballot, Member, Place, Types};
+use crate::cluster::wire::{self, Appended, Election, SnapshotHead};
+use bytes::Bytes;
+use futures_util::future::join;
+use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{AnyError, Snapshot, Vote};
+use std::io;
+use std::time::Duration;
+
+/// The connection to one node, for openraft.
+pub(in crate::cluster) struct Peer {
+    peers: Peers,
+    id: u64,
+    to: Recipient,
+    sending: Option<Sending>,
+    /// Whether the log says that the node has lost entries.
+    reported: bool,
+}
+
+/// Entries on their way. openraft gives up after the interval of its signs of life, and sends them again. A large change
+/// takes longer, so the first message goes on, and the next attempt waits for its answer.
+struct Sending {
+    vote: Ballot,
+    before: Option<Place>,
+    last: Place,
+    task: Task<Result<Vec<Bytes>, CallError>>,
+}
+
+impl Peer {
+    /// Sends entries, and signs of life until they are answered.
+    fn send(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        last: u64,
+    ) -> Task<Result<Vec<Bytes>, CallError>> {
+        let (peers, to, vote) = (self.peers.clone(), self.to.clone(), request.vote);
+        let message = wire::append(&request);
+        let within = Duration::from_secs(2 + (message.len() as u64 + 500_000) / 1_000_000);
+        host::task(async move {
+            let sent =
+                peers.with_heartbeats(&to, vote, peers.call_to(&to, "append", message, within));
+            let (answer, flushed) = join(sent, peers.flushed(last)).await;
+            flushed.and(answer)
+        })
+    }
+
+    /// The last entry that the node has acknowledged to this leader.
+    fn acknowledged(&self, vote: Ballot) -> Option<u64> {
+        let known = self.peers.0.acknowledged.lock().get(&self.id).copied();
+        known
+            .filter(|(leader, _)| *leader == vote)
+            .map(|(_, index)| index)
+    }
+
+    fn acknowledge(&self, vote: Ballot, index: Option<u64>) {
+        if let Some(index) = index.max(self.acknowledged(vote)) {
+            self.peers
+                .0
+                .acknowledged
+                .lock()
+                .insert(self.id, (vote, index));
+        }
+    }
+
+    async fn append(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+        let last = request
+            .entries
+            .last()
+            .map(|entry| Place::from(entry.log_id));
+        let Some(last) = last else {
+            let flushed = self
+                .peers
+                .flushed(request.prev_log_id.map_or(0, |id| id.index));
+            flushed.await.map_err(|error| unreachable(&error))?;
+            let message = wire::append(&request);
+            let answer = self
+                .peers
+                .call_to(&self.to, "append", message, option.hard_ttl());
+            let frames = answer.await.map_err(|error| unreachable(&error))?;
+            return answered(wire::head(&frames));
+        };
+        let (vote, before) = (request.vote.into(), request.prev_log_id.map(Place::from));
+        let continues = |sending: &Sending| {
+            sending.vote == vote && sending.before == before && sending.last.index <= last.index
+        };
+        let sending = match self.sending.take().filter(continues) {
+            Some(sending) => sending,
+            None => Sending {
+                vote,
+                before,
+                last,
+                task: self.send(request, last.index),
+            },
+        };
+        let sent = sending.last;
+        let sending = self.sending.insert(sending);
+        let answer = (&mut sending.task).await;
+        self.sending = None;
+        let answer = answer.unwrap_or_else(|e| {
+            Err(CallError::Lost(
+                self.to.address.clone(),
+                io::Error::other(e),
+            ))
+        });
+        let frames = answer.map_err(|error| unreachable(&error))?;
+        match wire::head(&frames) {
+            Ok(Appended::All) if sent != last => answered(Ok(Appended::Until(Some(sent)))),
+            answer => answered(answer),
+        }
+    }
+}
+
+fn answered(answer: io::Result<Appended>) -> Result<AppendEntriesResponse<u64>, Failure> {
+    answer
+        .map(Into::into)
+        .map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
+}
+
+type Failure = RPCError<u64, Member, RaftError<u64>>;
+
+fn unreachable(error: &CallError) -> Failure {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+impl RaftNetworkFactory<Types> for Peers {
+    type Network = Peer;
+
+    async fn new_client(&mut self, id: u64, node: &Member) -> Peer {
+        Peer {
+            peers: self.clone(),
+            id,
+            to: Recipient::member(id, node),
+            reported: false,
+            sending: None,
+        }
+    }
+}
+
+impl RaftNetwork<Types> for Peer {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+        let (vote, before) = (request.vote.into(), request.prev_log_id.map(|id| id.index));
+        let last = request
+            .entries
+            .last()
+            .map(|entry| entry.log_id.index)
+            .or(before);
+        let known = self.acknowledged(vote);
+        let answer = self.append(request, option).await?;
+        match &answer {
+            AppendEntriesResponse::Success => self.acknowledge(vote, last),
+            AppendEntriesResponse::PartialSuccess(last) => {
+                self.acknowledge(vote, last.map(|id| id.index))
+            }
+            // openraft relies on acknowledged entries, and this answer would break the leader.
+            AppendEntriesResponse::Conflict if before <= known => {
+                if !std::mem::replace(&mut self.reported, true) {
+                    tracing::error!(
+                        node = self.id,
+                        "a node runs with an older copy of its storage: remove it from the cluster"
+                    );
+                }
+                return answered(Err(io::Error::other("the node has lost entries")));
+            }
+            _ => {}
+        }
+        Ok(answer)
+    }
+
+    /// The first pauses are short, because one late answer must not cost the leader its majority.
+    fn backoff(&self) -> Backoff {
+        let pauses = [20, 50, 100, 200].into_iter().chain(std::iter::repeat(500));
+        Backoff::new(pauses.map(Duration::from_millis))
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<u64>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<u64>, Failure> {
+        let message = wire::message(&Election::from(request));
+        let answer = self
+            .peers
+            .call_to(&self.to, "vote", message, option.hard_ttl())
+            .await;
+        let frames = answer.map_err(|error| unreachable(&error))?;
+        let answer: io::Result<Election> = wire::head(&frames);
+        answer
+            .map(Into::into)
+            .map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote<u64>,
+        snapshot: Snapshot<Types>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+        let (peers, to) = (&self.peers, &self.to);
+        let sent = async move {
+            // No file is written for a node that does not run.
+            peers.status(to, Duration::from_secs(2)).await?;
+            let body =
+                crate::cluster::snapshot::body(peers.0.machine.clone(), vote.into(), snapshot);
+            let body = body
+                .await
+                .map_err(|error| CallError::Unreachable(to.address.clone(), error))?;
+            peers.send(to, "snapshot", body, SNAPSHOT).await
+        };
+        let sent = self.peers.with_heartbeats(&self.to, vote, sent);
+        let answer = tokio::select! {
+            biased;
+            answer = sent => answer,
+            closed = cancel => return Err(closed.into()),
+        };
+        let failed = |error: &(dyn std::error::Error + 'static)| {
+            StreamingError::Unreachable(Unreachable::from(AnyError::error(error.to_string())))
+        };
+        let frames = answer.map_err(|error| failed(&error))?;
+        let vote: SnapshotHead = wire::head(&frames).map_err(|error| failed(&error))?;
+        Ok(SnapshotResponse {
+            vote: vote.vote.into(),
+        })
+    }
+}
+
+/// The longest time for a snapshot.
+const SNAPSHOT: Duration = Duration::from_secs(600);

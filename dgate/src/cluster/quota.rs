@@ -1,0 +1,206 @@
+//! The token buckets of limits with `scope: cluster`. The leader grants tokens from memory, without the log.
+//!
+//! Changed buckets are copied to all nodes at each heartbeat, so the next leader goes on with them. A node without a
+//! leader takes its share from its own copy.
+
+use super::{Cluster, host, wire};
+use dgate_core::BoxFuture;
+use dgate_core::quota::{Claim, Grant, Source};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Maximum number of buckets of all limits.
+const BUCKETS: usize = 200_000;
+
+/// Maximum number of claims in a message.
+const CLAIMS: usize = 1024;
+
+type Waiting = (Claim, oneshot::Sender<Grant>);
+
+/// For each bucket, the time at which it is full, in nanoseconds since `started`.
+pub(super) struct Buckets {
+    started: Instant,
+    full: HashMap<u128, u64>,
+    /// The other nodes have no copy of these yet.
+    changed: HashSet<u128>,
+}
+
+impl Buckets {
+    pub(super) fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            full: HashMap::new(),
+            changed: HashSet::new(),
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_nanos() as u64
+    }
+
+    /// Grants up to `wanted` tokens. Each takes `price` tokens from the bucket, and the last one can leave a debt.
+    fn take(&mut self, claim: &Claim, wanted: u64, price: u64) -> Grant {
+        let (now, interval) = (self.now(), claim.interval.max(1));
+        let available =
+            |used: u64| (claim.capacity.saturating_sub(used) / interval).div_ceil(price);
+        let used = self
+            .full
+            .get(&claim.bucket)
+            .map_or(0, |full| full.saturating_sub(now));
+        let mut grant = Grant::default();
+        grant.tokens = available(used).min(wanted);
+        grant.full = used.saturating_add((grant.tokens * interval).saturating_mul(price));
+        grant.remaining = available(grant.full);
+        grant.wait = grant
+            .full
+            .saturating_sub(claim.capacity.saturating_sub(interval));
+        if grant.tokens > 0 {
+            self.raise(claim.bucket, now.saturating_add(grant.full));
+            // A higher price stands for the share of this node. A copy would use up the shares of the others.
+            if price == 1 {
+                self.changed.insert(claim.bucket);
+            }
+        }
+        grant
+    }
+
+    fn raise(&mut self, bucket: u128, full: u64) {
+        if self.full.len() >= BUCKETS {
+            // Forgets at least the quarter that is full first.
+            let mut times: Vec<u64> = self.full.values().copied().collect();
+            let limit = self.now().max(*times.select_nth_unstable(BUCKETS / 4).1);
+            self.full.retain(|_, full| *full > limit);
+        }
+        let known = self.full.entry(bucket).or_default();
+        *known = full.max(*known);
+    }
+
+    /// The buckets that have changed since the last call, with the time until each is full.
+    fn changes(&mut self) -> Vec<(u128, u64)> {
+        let (now, changed) = (self.now(), std::mem::take(&mut self.changed));
+        let copy = |bucket: u128| Some((bucket, self.full.get(&bucket)?.checked_sub(now)?));
+        changed.into_iter().filter_map(copy).collect()
+    }
+
+    /// Adds the changes of another node.
+    pub(super) fn merge(&mut self, changes: Vec<(u128, u64)>) {
+        let now = self.now();
+        for (bucket, full) in changes {
+            self.raise(bucket, now.saturating_add(full));
+        }
+    }
+}
+
+/// The claims of this node's plugins. One message at a time carries them, so a flood cannot displace heartbeats.
+struct Queue(mpsc::Sender<Waiting>);
+
+impl Source for Queue {
+    fn claim(&self, claim: Claim) -> BoxFuture<Option<Grant>> {
+        let queue = self.0.clone();
+        Box::pin(async move {
+            let (sender, grant) = oneshot::channel();
+            queue.send((claim, sender)).await.ok()?;
+            grant.await.ok()
+        })
+    }
+}
+
+impl Cluster {
+    /// Connects the plugins of this node to the buckets.
+    pub(super) fn share_quota(self: &Arc<Self>) {
+        let (sender, receiver) = mpsc::channel(CLAIMS);
+        self.control.quota().connect(Queue(sender));
+        host::spawn(self.clone().serve_claims(receiver));
+        host::spawn(self.clone().copy_buckets());
+    }
+
+    fn size(&self) -> u64 {
+        self.members().nodes().count().max(1) as u64
+    }
+
+    /// Grants tokens, if this node is the leader.
+    pub(super) fn grant(&self, claims: &[Claim]) -> Option<Vec<Grant>> {
+        if !self.leads() || !self.has_quorum() {
+            return None;
+        }
+        let (nodes, mut buckets) = (self.size(), self.buckets.lock());
+        let grant = |claim: &Claim| {
+            buckets.take(claim, claim.needed.saturating_add(claim.spare / nodes), 1)
+        };
+        Some(claims.iter().map(grant).collect())
+    }
+
+    fn grant_alone(&self, claims: &[Claim]) -> Vec<Grant> {
+        let (nodes, mut buckets) = (self.size(), self.buckets.lock());
+        claims
+            .iter()
+            .map(|claim| buckets.take(claim, claim.needed, nodes))
+            .collect()
+    }
+
+    async fn claim_at(&self, address: &str, claims: &[Claim]) -> Option<Vec<Grant>> {
+        let within = self.config.election_timeout[0].get();
+        let call = self
+            .peers
+            .call(address, "claim", wire::message(&claims), within);
+        let frames = timeout(within, call).await.ok()?.ok()?;
+        wire::head::<Option<Vec<Grant>>>(&frames).ok()?
+    }
+
+    async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<Waiting>) {
+        let mut waiting = Vec::new();
+        // A leader that has not answered, and a task that ends when it does. No request waits for it until then.
+        let mut silent: Option<(u64, host::Task<()>)> = None;
+        while queue.recv_many(&mut waiting, CLAIMS).await > 0 {
+            let claims: Vec<Claim> = waiting.iter().map(|(claim, _)| *claim).collect();
+            silent.take_if(|(_, probe)| probe.try_recv().is_ok());
+            let grants = match self.leader() {
+                Some((id, _)) if id == self.id => self.grant(&claims),
+                Some((id, address)) if silent.as_ref().is_none_or(|(known, _)| *known != id) => {
+                    let grants = self.claim_at(&address, &claims).await;
+                    silent = grants
+                        .is_none()
+                        .then(|| (id, host::task(self.clone().probe())));
+                    grants
+                }
+                _ => None,
+            };
+            let grants = grants.unwrap_or_else(|| self.grant_alone(&claims));
+            for ((_, sender), grant) in waiting.drain(..).zip(grants) {
+                let _ = sender.send(grant);
+            }
+        }
+    }
+
+    /// Returns when a leader grants tokens.
+    async fn probe(self: Arc<Self>) {
+        loop {
+            if let Some((_, address)) = self.leader()
+                && self.claim_at(&address, &[]).await.is_some()
+            {
+                return;
+            }
+            sleep(self.config.heartbeat.get()).await;
+        }
+    }
+
+    async fn copy_buckets(self: Arc<Self>) {
+        loop {
+            sleep(self.config.heartbeat.get()).await;
+            let changes = self.buckets.lock().changes();
+            if changes.is_empty() {
+                continue;
+            }
+            let (message, within) = (wire::message(&changes), self.patience());
+            for (_, node) in self.members().nodes().filter(|(id, _)| **id != self.id) {
+                let (peers, address, message) =
+                    (self.peers.clone(), node.address.clone(), message.clone());
+                host::spawn(async move {
+                    let _ = peers.call(&address, "buckets", message, within).await;
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A deterministic simulation of a cluster. The nodes run the real code from `Cluster::start` on. Only the scheduler,
+//! the clock, the store and the connections are replaced, and one seed decides everything that they do.
+//!
+//! `DGATE_SCHEDULES` sets the number of schedules, and `DGATE_SEED` the seed of the first one:
+//!
+//! ```sh
+//! DGATE_SCHEDULES=5000 cargo test -p dgate --lib survives_random_faults -- --nocapture
+//! ```
+
+mod clients;
+mod disk;
+mod history;
+#[cfg(feature = "plugins")]
+mod limits;
+pub(super) mod network;
+pub(super) mod runtime;
+pub(super) mod scheduler;
+mod world;
+
+use crate::config::Node;
+use crate::control::Options;
+use crate::resource::{Kind, Spec};
+use clients::Clients;
+use history::Outcome;
+use scheduler::{below, delay, now};
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+use world::{World, until};
+
+/// A bug that is planted to test the simulation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bug {
+    /// A sync returns before the last write is durable.
+    AcknowledgesBeforeSync,
+    /// A restart loses the vote.
+    ForgetsVote,
+    /// A consistent read does not ask the leader.
+    ReadsLocally,
+}
+
+/// Runs one schedule. Returns the number of acknowledged writes and a digest of the schedule, or the failure.
+fn simulate(seed: u64, bug: Option<Bug>) -> Result<(usize, u64), String> {
+    let faults = Rc::new(RefCell::new(Vec::new()));
+    let noted = faults.clone();
+    let note = move |what: &str| noted.borrow_mut().push(format!("{:?}: {what}", now()));
+    let schedule = async move {
+        let world = World::new(if below(8) == 0 { 5 } else { 3 }).await;
+        let clients = Clients::start(world.clone(), bug).await;
+        world.ids().for_each(|id| *world.disk(id).bug.lock() = bug);
+        for _ in 0..2 {
+            for _ in 0..=below(3) {
+                delay(1500).await;
+                note(&world.disturb());
+            }
+            delay(3500).await;
+            note("all faults end");
+            world.heal();
+        }
+        (clients.finish().await, scheduler::trace())
+    };
+    catch_unwind(AssertUnwindSafe(|| scheduler::run(seed, schedule))).map_err(|panic| {
+        let reason = panic
+            .downcast_ref::<String>()
+            .map_or("a panic", String::as_str);
+        format!(
+            "DGATE_SEED={seed} DGATE_SCHEDULES=1 fails: {reason}\n{}",
+            faults.borrow().join("\n")
+        )
+    })
+}
+
+/// The seeds to run. Without variables, they are the same in each run.
+fn seeds(count: u64) -> std::ops::Range<u64> {
+    let number = |name: &str, default: u64| {
+        std::env::var(name).map_or(default, |text| text.parse().unwrap())
+    };
+    let first = number("DGATE_SEED", 0);
+    first..first + number("DGATE_SCHEDULES", count)
+}
+
+#[test]
+fn survives_random_faults() {
+    let (seeds, mut writes, mut failures) = (seeds(200), 0, Vec::new());
+    for seed in seeds.clone() {
+        match simulate(seed, None) {
+            Ok((acknowledged, _)) => writes += acknowledged,
+            Err(failure) => failures.push(failure),
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    println!("seeds {seeds:?}: {writes} writes acknowledged, none lost");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_schedule() {
+    for seed in seeds(4) {
+        assert_eq!(simulate(seed, None), simulate(seed, None), "seed {seed}");
+    }
+}
+
+#[test]
+fn finds_planted_bugs() {
+    for (bug, symptom) in [
+        (Bug::AcknowledgesBeforeSync, "not durable"),
+        (Bug::ForgetsVote, "forgotten its vote"),
+        (Bug::ReadsLocally, "not linearizable"),
+    ] {
+        let found = (0..50).position(|seed| {
+            simulate(seed, Some(bug)).is_err_and(|failure| failure.contains(symptom))
+        });
+        println!("{bug:?}: found in schedule {}", found.expect(symptom) + 1);
+    }
+}
+
+#[test]
+fn writes_resume_within_three_seconds_after_the_leader_crashes() {
+    for seed in seeds(4) {
+        scheduler::run(seed, async move {
+            let world = World::new(3).await;
+            let clients = Clients::start(world.clone(), None).await;
+            for _ in 0..3 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let (leader, crashed) = (world::leader().unwrap(), now());
+                world.crash(leader);
+                until("a write", async || {
+                    matches!(
+                        clients.write(leader % 3 + 1).await,
+                        Outcome::Written | Outcome::Conflict
+                    )
+                })
+                .await;
+                let gap = now() - crashed;
+                assert!(gap < Duration::from_secs(3), "seed {seed}: {gap:?}");
+                world.heal();
+            }
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_was_just_cut_off_refuses_a_configuration_change() {
+    scheduler::run(0, async {
+        let world = World::new(3).await;
+        let clients = Clients::start(world.clone(), None).await;
+        let leader = world::leader().unwrap();
+        network::with(|network| {
+            network
+                .cut
+                .extend(world.ids().flat_map(|id| [(leader, id), (id, leader)]))
+        });
+        let spec = Spec::stored(
+            Kind::Namespace,
+            &Node::from_json(&serde_json::json!({"name": "late"})),
+        )
+        .unwrap();
+        assert_eq!(
+            clients.propose(leader, spec, Options::default()).await,
+            Outcome::Refused
+        );
+    });
+}

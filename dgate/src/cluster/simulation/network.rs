@@ -1,0 +1,88 @@
+//! Carries the encoded messages between nodes, in place of HTTP/2. It delays, reorders and loses them.
+
+use super::scheduler::{self, below, delay};
+use crate::cluster::peers::CallError;
+use crate::cluster::wire::{self, Body};
+use crate::cluster::{Cluster, listen};
+use bytes::Bytes;
+use http::{Request, StatusCode};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct Network {
+    /// The nodes that listen.
+    pub(super) nodes: BTreeMap<u64, Arc<Cluster>>,
+    /// No message gets from the first node to the second.
+    pub(super) cut: BTreeSet<(u64, u64)>,
+    /// This percentage of messages is lost, and as many are up to three seconds late.
+    pub(super) loss: u64,
+}
+
+thread_local! {
+    static NETWORK: RefCell<Network> = RefCell::default();
+}
+
+pub(super) fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
+    NETWORK.with_borrow_mut(work)
+}
+
+pub(super) fn node(id: u64) -> Option<Arc<Cluster>> {
+    with(|network| network.nodes.get(&id).cloned())
+}
+
+/// The port is the id. No socket is opened.
+pub(super) fn address(id: u64) -> String {
+    format!("127.0.0.1:{id}")
+}
+
+/// A lost message ends its connection after a while.
+async fn travel(from: u64, to: u64) -> io::Result<()> {
+    let (cut, loss) = with(|network| (network.cut.contains(&(from, to)), network.loss));
+    let lot = below(100);
+    delay(if cut || lot < 2 * loss { 3000 } else { 5 }).await;
+    match cut || lot < loss {
+        true => Err(ErrorKind::ConnectionReset.into()),
+        false => Ok(()),
+    }
+}
+
+pub(in crate::cluster) async fn exchange(
+    address: &str,
+    request: Request<Body>,
+    within: Duration,
+) -> Result<(StatusCode, Bytes), CallError> {
+    let to: u64 = address.rsplit_once(':').unwrap().1.parse().unwrap();
+    let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
+    let (head, body) = request.into_parts();
+    let body = wire::collect(body).await.map_err(lost)?;
+    let Some(answer) = deliver(to, Request::from_parts(head, wire::whole(body))) else {
+        delay(5).await;
+        return Err(CallError::Unreachable(
+            address.to_owned(),
+            ErrorKind::ConnectionRefused.into(),
+        ));
+    };
+    match tokio::time::timeout(within, answer).await {
+        Ok(Ok(answer)) => answer.map_err(lost),
+        _ => Err(lost(ErrorKind::TimedOut.into())),
+    }
+}
+
+type Answer = tokio::sync::oneshot::Receiver<io::Result<(StatusCode, Bytes)>>;
+
+/// The message arrives even if its sender gives up or crashes.
+fn deliver(to: u64, request: Request<Body>) -> Option<Answer> {
+    let (from, receiver) = (scheduler::node(), node(to)?);
+    Some(scheduler::on(to, async move {
+        travel(from, to).await?;
+        let answer = match listen::answer(&receiver, request).await {
+            Ok(body) => (StatusCode::OK, body),
+            Err((status, text)) => (status, Bytes::from(text)),
+        };
+        travel(to, from).await.map(|()| answer)
+    }))
+}

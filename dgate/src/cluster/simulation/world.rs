@@ -1,0 +1,270 @@
+//! The nodes of one schedule, and the faults that hit them.
+
+use super::disk::Disk;
+use super::network::{self, Network};
+use super::scheduler::{self, below, delay};
+use crate::cluster::tls::Trust;
+use crate::cluster::types::{Head, Place, Position};
+use crate::cluster::{Change, Cluster, log};
+use crate::control::{Codec, Control, Ledger};
+use crate::snapshot::{Compiler, Globals};
+use crate::store::Store;
+use openraft::LeaderId;
+use serde_json::json;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+
+pub(super) struct World {
+    size: u64,
+    disks: RefCell<BTreeMap<u64, Arc<Disk>>>,
+    /// The nodes that run or are starting.
+    started: RefCell<BTreeSet<u64>>,
+    /// The vote of each node at its last crash.
+    votes: RefCell<BTreeMap<u64, LeaderId<u64>>>,
+    /// For the files of snapshots, which no node reads after a restart.
+    folder: TempDir,
+}
+
+/// Waits for up to a minute of simulated time.
+pub(super) async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
+    let deadline = scheduler::now() + Duration::from_secs(60);
+    while !done().await {
+        assert!(
+            scheduler::now() < deadline,
+            "timeout: {what}\n{}",
+            describe()
+        );
+        delay(100).await;
+    }
+}
+
+pub(super) fn nodes() -> Vec<Arc<Cluster>> {
+    network::with(|network| network.nodes.values().cloned().collect())
+}
+
+pub(super) fn leader() -> Option<u64> {
+    let leaders = nodes().into_iter().filter(|node| node.leads());
+    leaders
+        .max_by_key(|node| node.raft.metrics().borrow().current_term)
+        .map(|node| node.id)
+}
+
+fn describe() -> String {
+    let line = |node: Arc<Cluster>| {
+        format!(
+            "{} {:?}",
+            node.raft.metrics().borrow().clone(),
+            node.problem()
+        )
+    };
+    nodes().into_iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+impl World {
+    /// Starts the nodes, and waits until all have a vote.
+    pub(super) async fn new(size: u64) -> Rc<Self> {
+        let world = Self {
+            size,
+            disks: RefCell::default(),
+            started: RefCell::default(),
+            votes: RefCell::default(),
+            folder: tempfile::tempdir().unwrap(),
+        };
+        world.start(1);
+        until("the first node", async || leader().is_some()).await;
+        world.heal();
+        let is_complete = |node: Arc<Cluster>| {
+            node.machine
+                .read(|at| matches!(at.roster.groups(), [all] if all.len() as u64 == size))
+        };
+        until("all voters", async || {
+            world
+                .ids()
+                .all(|id| network::node(id).is_some_and(is_complete))
+        })
+        .await;
+        Rc::new(world)
+    }
+
+    pub(super) fn ids(&self) -> RangeInclusive<u64> {
+        1..=self.size
+    }
+
+    pub(super) fn any(&self) -> u64 {
+        1 + below(self.size)
+    }
+
+    pub(super) fn disk(&self, id: u64) -> Arc<Disk> {
+        self.disks.borrow_mut().entry(id).or_default().clone()
+    }
+
+    fn start(&self, id: u64) {
+        if !self.started.borrow_mut().insert(id) {
+            return;
+        }
+        let seeds = Vec::from_iter((id > 1).then(|| network::address(1)));
+        let config = json!({"listen": network::address(id), "bootstrap": id == 1, "seeds": seeds, "snapshot_after": 10});
+        let config = serde_json::from_value(config).unwrap();
+        let folder = self.folder.path().join(id.to_string());
+        std::fs::create_dir_all(&folder).unwrap();
+        let (disk, voted) = (self.disk(id), self.votes.borrow().get(&id).copied());
+        let ledger = Ledger::open(disk.clone(), Codec::default(), 10).unwrap();
+        let compiler = Compiler::new(Arc::default(), Globals::default());
+        let control = Arc::new(Control::open(compiler, Arc::new(ledger)).unwrap());
+        scheduler::spawn(id, async move {
+            let trust = Trust::Secret("secret".into());
+            match Cluster::start(id, config, trust, &folder, control, below(8)).await {
+                Ok(node) => {
+                    let vote = node
+                        .raft
+                        .with_raft_state(|state| *state.vote_ref().leader_id())
+                        .await;
+                    assert!(
+                        !vote.is_ok_and(|vote| Some(vote) < voted),
+                        "node {id} has forgotten its vote"
+                    );
+                    network::with(|network| network.nodes.insert(id, node));
+                }
+                Err(error) => assert!(
+                    disk.fails_after.lock().is_some(),
+                    "node {id} does not start: {error}"
+                ),
+            }
+        });
+    }
+
+    pub(super) fn crash(&self, id: u64) {
+        let disk = self.disk(id);
+        if let Some(node) = network::with(|network| network.nodes.remove(&id)) {
+            let metrics = node.raft.metrics().borrow().clone();
+            let state = metrics.running_state;
+            assert!(
+                state.is_ok() || disk.fails_after.lock().is_some(),
+                "node {id} has stopped: {state:?}"
+            );
+            self.votes
+                .borrow_mut()
+                .insert(id, *metrics.vote.leader_id());
+        }
+        scheduler::kill(id);
+        self.started.borrow_mut().remove(&id);
+        self.disks.borrow_mut().insert(id, Arc::new(disk.crash()));
+    }
+
+    /// Ends all faults.
+    pub(super) fn heal(&self) {
+        network::with(|network| (network.cut, network.loss) = (BTreeSet::new(), 0));
+        for id in self.ids() {
+            if self.disk(id).fails_after.lock().is_some() {
+                self.crash(id);
+            }
+            scheduler::resume(id);
+            self.start(id);
+        }
+    }
+
+    /// Causes a random fault, and returns its description.
+    pub(super) fn disturb(&self) -> String {
+        let id = leader()
+            .filter(|_| below(2) == 0)
+            .unwrap_or_else(|| self.any());
+        let cut = |from, to| network::with(|network| network.cut.extend([(from, to)]));
+        let what = match below(10) {
+            0 => {
+                self.crash(id);
+                "crashes"
+            }
+            1 => {
+                self.crash(id);
+                self.start(id);
+                "restarts"
+            }
+            2 => {
+                self.ids().for_each(|id| self.crash(id));
+                self.ids()
+                    .filter(|other| *other != id)
+                    .for_each(|id| self.start(id));
+                "stays down after a power failure of all nodes"
+            }
+            3 => {
+                scheduler::pause(id);
+                "pauses"
+            }
+            4 => {
+                self.ids().for_each(|other| cut(id, other));
+                self.ids().for_each(|other| cut(other, id));
+                "is cut off"
+            }
+            5 => {
+                cut(id, self.any());
+                cut(self.any(), id);
+                "loses links in one direction"
+            }
+            6 => {
+                network::with(|network| network.loss = 2 + below(15));
+                "and all others lose messages"
+            }
+            7 => {
+                self.disk(id).fails_after.lock().get_or_insert(below(8));
+                "gets disk errors"
+            }
+            8 => {
+                self.change(vec![
+                    Change::Demote { id },
+                    Change::Demote { id: self.any() },
+                    Change::Promote { id },
+                ]);
+                "is demoted with another node, and promoted"
+            }
+            _ => {
+                self.change(vec![Change::Promote { id }, Change::Transfer { id }]);
+                "gets the leadership"
+            }
+        };
+        format!("node {id} {what}")
+    }
+
+    fn change(&self, changes: Vec<Change>) {
+        if let Some(node) = network::node(self.any()) {
+            scheduler::spawn(node.id, async move {
+                for change in changes {
+                    let _ = node.change(change).await;
+                    delay(500).await;
+                }
+            });
+        }
+    }
+
+    /// Checks that an applied entry would survive a power failure of all nodes at this moment.
+    pub(super) fn assert_durable(&self, position: &Position) {
+        let place = position.applied.unwrap();
+        let has_majority = |voters: &BTreeSet<u64>| {
+            2 * voters.iter().filter(|id| self.keeps(**id, place)).count() > voters.len()
+        };
+        assert!(
+            position.roster.groups().iter().any(has_majority),
+            "{place:?} is acknowledged, but not durable on a majority"
+        );
+    }
+
+    fn keeps(&self, id: u64, place: Place) -> bool {
+        let store = &self.disk(id).durable;
+        if let Some(entry) = store.get(&log::at(place.index)).unwrap() {
+            let head = entry.split(|byte| *byte == b'\n').next().unwrap();
+            return serde_json::from_slice::<Head>(head).unwrap().place == place;
+        }
+        let purged = store.get(log::PURGED).unwrap();
+        purged.is_some_and(|at| serde_json::from_slice::<Place>(&at).unwrap().index >= place.index)
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        drop(network::with(std::mem::take::<Network>));
+    }
+}

@@ -1,0 +1,103 @@
+//! The parts of a node that need no network, and openraft's own test suite.
+
+use super::log::LogStore;
+use super::machine::Machine;
+use super::types::{Command, KINDS, Member, Members, StorageError, Types};
+use super::{clock, random_id, releases, snapshot, wire};
+use crate::control::{Codec, Control, Ledger};
+use crate::snapshot::{Compiler, Globals};
+use crate::store::SledStore;
+use openraft::Vote;
+use openraft::storage::RaftLogStorage;
+use openraft::testing::{StoreBuilder, Suite};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+
+pub(super) struct Builder;
+
+impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(SledStore::open(dir.path(), Duration::from_secs(1)).unwrap());
+        // The suite moves snapshots between stores, so they have no key of their own.
+        let ledger = Ledger::open(store, Codec::default(), 10).unwrap();
+        let compiler = Compiler::new(Arc::default(), Globals::default());
+        let control = Control::open(compiler, Arc::new(ledger)).unwrap();
+        let ledger = control.ledger().clone();
+        let machine = Machine::new(Arc::new(control), dir.path()).unwrap();
+        let mut log = LogStore::new(77, ledger, machine.clone());
+        log.purges_applied = false;
+        Ok((dir, log, machine))
+    }
+}
+
+#[test]
+fn passes_the_test_suite_of_openraft() {
+    Suite::test_all(Builder).unwrap();
+}
+
+#[tokio::test]
+async fn a_restarted_leader_needs_a_new_election() {
+    let (_dir, mut log, _) = Builder.build().await.unwrap();
+    log.save_vote(&Vote::new_committed(3, log.id))
+        .await
+        .unwrap();
+    assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(3, log.id)));
+}
+
+#[tokio::test]
+async fn an_incomplete_snapshot_is_rejected_and_leaves_no_file() {
+    let (dir, _, machine) = Builder.build().await.unwrap();
+    let vote = Vote::new_committed(1, 1).into();
+    let parts = [
+        wire::message(&wire::SnapshotHead { vote }),
+        wire::text("{}"),
+        wire::text("line"),
+        wire::text(""),
+    ];
+    for count in 0..=parts.len() {
+        let incoming = snapshot::Incoming::new(&machine).unwrap();
+        let stored = incoming.write(&parts[..count].concat()).unwrap().finish();
+        assert_eq!(stored.is_ok(), count == parts.len());
+    }
+    let mut files = std::fs::read_dir(dir.path()).unwrap();
+    assert!(files.all(|file| file.unwrap().path().file_stem().unwrap() != "snapshot"));
+}
+
+#[test]
+fn a_write_waits_while_the_disk_is_full() {
+    let disk = super::disk::Disk::default();
+    let written = disk.retry(|_| true, || disk.full().map(drop).ok_or("no room"));
+    assert!(written.is_ok() && disk.full().is_none());
+}
+
+#[test]
+fn a_kind_of_command_needs_every_member() {
+    let member = |commands: &str| Member {
+        commands: commands.to_owned(),
+        ..Member::default()
+    };
+    let with_learner = |commands| {
+        Members::new(
+            vec![[1].into()],
+            BTreeMap::from([(1, member(KINDS)), (2, member(commands))]),
+        )
+    };
+    let command = Command::retire(&random_id(), 3);
+    assert_eq!(releases::all_know(&with_learner(KINDS), &command), Ok(()));
+    assert!(
+        releases::all_know(&with_learner("c"), &command)
+            .unwrap_err()
+            .contains("node 2")
+    );
+}
+
+#[test]
+fn only_a_majority_corrects_the_clock() {
+    assert_eq!(clock::correction(vec![]), 0);
+    assert_eq!(clock::correction(vec![60_000]), 0);
+    assert_eq!(clock::correction(vec![60_000, 5]), 0);
+    assert_eq!(clock::correction(vec![-60_000, -60_005]), -60_000);
+}

@@ -1,0 +1,279 @@
+//! What the log of the cluster contains, in our own types. Those of openraft stay in this folder: they are converted
+//! here, so that a later release of it can follow without new messages or another storage format.
+
+use crate::ledger::Entry;
+use openraft::{EntryPayload, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+openraft::declare_raft_types!(
+    /// The types with which openraft works.
+    pub(crate) Types:
+        D = Command,
+        R = (),
+        NodeId = u64,
+        Node = Member,
+        Entry = openraft::Entry<Types>,
+        SnapshotData = SnapshotFile,
+        AsyncRuntime = super::host::Runtime,
+);
+
+pub(super) type Raft = openraft::Raft<Types>;
+pub(super) type Members = Membership<u64, Member>;
+pub(super) type LogEntry = openraft::Entry<Types>;
+pub(super) type StorageError = openraft::StorageError<u64>;
+
+/// A node of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    /// Host and port.
+    pub(crate) address: String,
+    /// The random id of its storage. With another storage, the node has forgotten its votes and its log.
+    pub(super) storage: String,
+    /// The [`KINDS`] of its release.
+    pub(super) commands: String,
+}
+
+/// A file with a snapshot, encrypted with the key of this node.
+#[derive(Debug)]
+pub(crate) struct SnapshotFile(pub(super) PathBuf);
+
+impl Drop for SnapshotFile {
+    /// Deletes a file that has not become the current snapshot, which is the one without an extension.
+    fn drop(&mut self) {
+        if self.0.extension().is_some() {
+            let _ = std::fs::remove_file(&self.0);
+        }
+    }
+}
+
+/// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release
+/// would apply it differently.
+pub(super) const KINDS: &str = "cr";
+
+/// A command in its written form: an id, its kind and its content.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Command(pub(super) Arc<str>);
+
+/// What a command does.
+pub(super) enum Work {
+    /// Changes resources or documents.
+    Change(Box<Entry>),
+    /// Excludes the id of a removed node for good.
+    Retire(u64),
+}
+
+/// The length of an id in hex digits.
+const ID: usize = 32;
+
+impl Command {
+    pub(super) fn change(id: &str, entry: &Entry) -> Self {
+        Self(format!("{id}c{}", String::from_utf8_lossy(&entry.to_bytes())).into())
+    }
+
+    pub(super) fn retire(id: &str, node: u64) -> Self {
+        Self(format!("{id}r{node}").into())
+    }
+
+    /// The letter of its kind.
+    pub(super) fn kind(&self) -> &str {
+        self.0.get(ID..=ID).unwrap_or("?")
+    }
+
+    /// Its id and what it does.
+    pub(super) fn read(&self) -> Result<(&str, Work), String> {
+        let (id, rest) = self
+            .0
+            .split_at_checked(ID)
+            .ok_or("a command without an id")?;
+        let work = match rest.split_at_checked(1) {
+            Some(("c", entry)) => {
+                let entry = Entry::from_bytes(entry.as_bytes()).map_err(|e| e.to_string())?;
+                Work::Change(Box::new(entry))
+            }
+            Some(("r", node)) => Work::Retire(node.parse().map_err(|_| "an invalid node id")?),
+            _ => return Err("a command of a later release: update this node".to_owned()),
+        };
+        Ok((id, work))
+    }
+}
+
+impl fmt::Debug for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Command({} bytes)", self.0.len())
+    }
+}
+
+/// A position in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Place {
+    pub(super) term: u64,
+    pub(super) node: u64,
+    pub(super) index: u64,
+}
+
+impl From<LogId<u64>> for Place {
+    fn from(id: LogId<u64>) -> Self {
+        Self {
+            term: id.leader_id.term,
+            node: id.leader_id.node_id,
+            index: id.index,
+        }
+    }
+}
+
+impl From<Place> for LogId<u64> {
+    fn from(place: Place) -> Self {
+        Self::new(LeaderId::new(place.term, place.node), place.index)
+    }
+}
+
+/// A vote, or the leader it has elected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ballot {
+    term: u64,
+    node: u64,
+    elected: bool,
+}
+
+impl From<Vote<u64>> for Ballot {
+    fn from(vote: Vote<u64>) -> Self {
+        Self {
+            term: vote.leader_id().term,
+            node: vote.leader_id().node_id,
+            elected: vote.is_committed(),
+        }
+    }
+}
+
+impl From<Ballot> for Vote<u64> {
+    fn from(ballot: Ballot) -> Self {
+        match ballot.elected {
+            true => Self::new_committed(ballot.term, ballot.node),
+            false => Self::new(ballot.term, ballot.node),
+        }
+    }
+}
+
+/// The nodes of the cluster. During a change of voters there are two groups, and each needs a majority.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Roster {
+    #[serde(default)]
+    place: Option<Place>,
+    voters: Vec<BTreeSet<u64>>,
+    members: Vec<(u64, Member)>,
+}
+
+impl Roster {
+    pub(super) fn new(place: Option<Place>, membership: &Membership<u64, Member>) -> Self {
+        let members = membership.nodes().map(|(id, node)| (*id, node.clone()));
+        Self {
+            place,
+            voters: membership.get_joint_config().clone(),
+            members: members.collect(),
+        }
+    }
+
+    pub(super) fn membership(&self) -> Membership<u64, Member> {
+        let members = self.members.iter().cloned();
+        Membership::new(self.voters.clone(), members.collect::<BTreeMap<_, _>>())
+    }
+
+    /// The groups of voters.
+    pub(super) fn groups(&self) -> &[BTreeSet<u64>] {
+        &self.voters
+    }
+
+    pub(super) fn stored(&self) -> StoredMembership<u64, Member> {
+        StoredMembership::new(self.place.map(Into::into), self.membership())
+    }
+}
+
+/// An entry of the log as it is stored and sent; the text of a command is kept apart.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) place: Place,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "content", rename_all = "snake_case")]
+enum Content {
+    /// Written by a new leader.
+    Blank,
+    Command,
+    Roster {
+        roster: Roster,
+    },
+}
+
+impl Head {
+    pub(super) fn of(entry: &LogEntry) -> (Self, Option<Arc<str>>) {
+        let place = entry.log_id.into();
+        let (content, text) = match &entry.payload {
+            EntryPayload::Blank => (Content::Blank, None),
+            EntryPayload::Normal(command) => (Content::Command, Some(command.0.clone())),
+            EntryPayload::Membership(membership) => {
+                let roster = Roster::new(None, membership);
+                (Content::Roster { roster }, None)
+            }
+        };
+        (Self { place, content }, text)
+    }
+
+    pub(super) fn entry(self, text: Option<String>) -> LogEntry {
+        LogEntry {
+            log_id: self.place.into(),
+            payload: match self.content {
+                Content::Blank => EntryPayload::Blank,
+                Content::Command => EntryPayload::Normal(Command(text.unwrap_or_default().into())),
+                Content::Roster { roster } => EntryPayload::Membership(roster.membership()),
+            },
+        }
+    }
+
+    pub(super) fn has_text(&self) -> bool {
+        matches!(self.content, Content::Command)
+    }
+}
+
+/// How much of the log the stored state contains. It is stored in the same batch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Position {
+    /// The id of the cluster, so that nodes of different clusters never mix.
+    pub(super) cluster: String,
+    pub(super) applied: Option<Place>,
+    pub(super) roster: Roster,
+    /// The number of changesets in the ledger. It differs if the ledger was changed outside the cluster.
+    pub(super) changesets: u64,
+    /// The ids of removed nodes.
+    pub(super) retired: BTreeSet<u64>,
+}
+
+impl Position {
+    /// The nodes whose removal is complete.
+    pub(super) fn removed(&self) -> Vec<u64> {
+        let gone = |id: &u64| self.roster.members.iter().all(|(member, _)| member != id);
+        self.retired.iter().copied().filter(gone).collect()
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("numbers and texts")
+    }
+
+    pub(super) fn meta(&self) -> SnapshotMeta<u64, Member> {
+        let applied = self.applied;
+        SnapshotMeta {
+            last_log_id: applied.map(Into::into),
+            last_membership: self.roster.stored(),
+            snapshot_id: applied.map_or_else(String::new, |at| {
+                format!("{}-{}-{}", at.term, at.node, at.index)
+            }),
+        }
+    }
+}

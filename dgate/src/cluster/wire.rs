@@ -1,0 +1,343 @@
+//! Messages between nodes: an HTTP/2 request with frames, each with its length in four bytes. The first frame is a head in
+//! JSON, and the others are texts as they are stored, such as commands.
+
+use super::types::{Ballot, Head, LogEntry, Member, Place, Types};
+use bytes::{BufMut, Bytes, BytesMut};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io;
+
+/// The version of the messages, as part of their path.
+pub(super) const PREFIX: &str = "/cluster/v1/";
+
+/// The largest frame, and the largest message other than a snapshot.
+const FRAME: usize = 128 << 20;
+
+/// The largest command. It must fit into a frame, and into a value of the store after its encryption.
+pub(super) const COMMAND: usize = 90 << 20;
+
+pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
+
+/// Reads a whole message.
+pub(super) async fn collect(mut body: Body) -> io::Result<Bytes> {
+    let mut all = BytesMut::new();
+    while let Some(part) = body.frame().await {
+        let data = part?.into_data().unwrap_or_default();
+        if all.len() + data.len() > FRAME {
+            return Err(io::Error::other("a message is too large"));
+        }
+        all.extend_from_slice(&data);
+    }
+    Ok(all.freeze())
+}
+
+/// A message that arrives over a connection.
+pub(super) fn incoming(body: hyper::body::Incoming) -> Body {
+    body.map_err(io::Error::other).boxed_unsync()
+}
+
+/// A message that is in memory.
+pub(super) fn whole(message: Bytes) -> Body {
+    Full::new(message)
+        .map_err(|never| match never {})
+        .boxed_unsync()
+}
+
+/// A frame with a text.
+pub(super) fn text(text: &str) -> Bytes {
+    let mut bytes = BytesMut::new();
+    frame(&mut bytes, text.as_bytes());
+    bytes.freeze()
+}
+
+/// Adds a frame.
+pub(super) fn frame(to: &mut BytesMut, bytes: &[u8]) {
+    to.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+    to.put_slice(bytes);
+}
+
+/// A message with only a head.
+pub(super) fn message<T: Serialize>(head: &T) -> Bytes {
+    let mut bytes = BytesMut::new();
+    frame(
+        &mut bytes,
+        &serde_json::to_vec(head).expect("numbers and texts"),
+    );
+    bytes.freeze()
+}
+
+/// Takes the next frame, if it is complete.
+pub(super) fn next(from: &mut BytesMut) -> io::Result<Option<Bytes>> {
+    let Some(length) = from.first_chunk::<4>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(*length) as usize;
+    if length > FRAME {
+        return Err(io::Error::other("a frame is too large"));
+    }
+    if from.len() < 4 + length {
+        return Ok(None);
+    }
+    let _ = from.split_to(4);
+    Ok(Some(from.split_to(length).freeze()))
+}
+
+/// All frames of a message that was received as a whole.
+pub(super) fn frames(bytes: Bytes) -> io::Result<Vec<Bytes>> {
+    let mut rest = BytesMut::from(bytes);
+    let mut all = Vec::new();
+    while let Some(frame) = next(&mut rest)? {
+        all.push(frame);
+    }
+    match rest.is_empty() {
+        true => Ok(all),
+        false => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
+}
+
+/// The head of a message.
+pub(super) fn head<T: DeserializeOwned>(frames: &[Bytes]) -> io::Result<T> {
+    let first = frames.first().ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(serde_json::from_slice(first)?)
+}
+
+#[derive(Serialize, Deserialize)]
+struct Append {
+    vote: Ballot,
+    before: Option<Place>,
+    committed: Option<Place>,
+    entries: Vec<Head>,
+}
+
+pub(super) fn append(request: &AppendEntriesRequest<Types>) -> Bytes {
+    let entries: Vec<_> = request.entries.iter().map(Head::of).collect();
+    let head = Append {
+        vote: request.vote.into(),
+        before: request.prev_log_id.map(Into::into),
+        committed: request.leader_commit.map(Into::into),
+        entries: entries.iter().map(|(head, _)| head.clone()).collect(),
+    };
+    let mut bytes = BytesMut::from(message(&head));
+    for text in entries.iter().filter_map(|(_, text)| text.as_ref()) {
+        frame(&mut bytes, text.as_bytes());
+    }
+    bytes.freeze()
+}
+
+pub(super) fn read_append(frames: &[Bytes]) -> io::Result<AppendEntriesRequest<Types>> {
+    let head: Append = head(frames)?;
+    let next = head.before.map_or(0, |place| place.index + 1);
+    if head
+        .entries
+        .first()
+        .is_some_and(|entry| entry.place.index != next)
+    {
+        return Err(io::Error::other("entries are missing before the first one"));
+    }
+    let mut texts = frames[1..].iter();
+    let entry = |head: Head| -> io::Result<LogEntry> {
+        let text = match head.has_text() {
+            false => None,
+            true => {
+                let text = texts.next().ok_or(io::ErrorKind::UnexpectedEof)?;
+                Some(String::from_utf8(text.to_vec()).map_err(io::Error::other)?)
+            }
+        };
+        Ok(head.entry(text))
+    };
+    Ok(AppendEntriesRequest {
+        vote: head.vote.into(),
+        prev_log_id: head.before.map(Into::into),
+        leader_commit: head.committed.map(Into::into),
+        entries: head
+            .entries
+            .into_iter()
+            .map(entry)
+            .collect::<io::Result<_>>()?,
+    })
+}
+
+/// The answer to `append`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Appended {
+    All,
+    Until(Option<Place>),
+    Conflict,
+    Outvoted(Ballot),
+}
+
+impl From<AppendEntriesResponse<u64>> for Appended {
+    fn from(response: AppendEntriesResponse<u64>) -> Self {
+        match response {
+            AppendEntriesResponse::Success => Self::All,
+            AppendEntriesResponse::PartialSuccess(place) => Self::Until(place.map(Into::into)),
+            AppendEntriesResponse::Conflict => Self::Conflict,
+            AppendEntriesResponse::HigherVote(vote) => Self::Outvoted(vote.into()),
+        }
+    }
+}
+
+impl From<Appended> for AppendEntriesResponse<u64> {
+    fn from(answer: Appended) -> Self {
+        match answer {
+            Appended::All => Self::Success,
+            Appended::Until(place) => Self::PartialSuccess(place.map(Into::into)),
+            Appended::Conflict => Self::Conflict,
+            Appended::Outvoted(vote) => Self::HigherVote(vote.into()),
+        }
+    }
+}
+
+/// A vote that is asked for, or the answer.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Election {
+    vote: Ballot,
+    last: Option<Place>,
+    #[serde(default)]
+    granted: bool,
+}
+
+impl From<VoteRequest<u64>> for Election {
+    fn from(request: VoteRequest<u64>) -> Self {
+        Self {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(Into::into),
+            granted: false,
+        }
+    }
+}
+
+impl From<Election> for VoteRequest<u64> {
+    fn from(election: Election) -> Self {
+        Self::new(election.vote.into(), election.last.map(Into::into))
+    }
+}
+
+impl From<VoteResponse<u64>> for Election {
+    fn from(response: VoteResponse<u64>) -> Self {
+        Self {
+            vote: response.vote.into(),
+            last: response.last_log_id.map(Into::into),
+            granted: response.vote_granted,
+        }
+    }
+}
+
+impl From<Election> for VoteResponse<u64> {
+    fn from(election: Election) -> Self {
+        Self {
+            vote: election.vote.into(),
+            vote_granted: election.granted,
+            last_log_id: election.last.map(Into::into),
+        }
+    }
+}
+
+/// What a node would do in an election.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Standing {
+    Leads,
+    /// It has no leader. `last` is the end of its log.
+    Votes {
+        last: Option<Place>,
+    },
+    Refuses,
+}
+
+/// The head of a snapshot; its lines follow.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SnapshotHead {
+    pub(super) vote: Ballot,
+}
+
+/// The answer to a command that was sent to the leader.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Taken {
+    /// The cluster has it. Each node applies it, and has the result then.
+    Committed,
+    /// It does not compile on the leader, whose state contained the log up to `after`.
+    Refused {
+        after: Option<u64>,
+        reason: String,
+    },
+    /// Another node leads, or nobody.
+    NotLeader {
+        leader: Option<(u64, String)>,
+    },
+    NoQuorum,
+    Unconfirmed,
+}
+
+/// Up to where the log must be applied for a read.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ReadFrom {
+    Index(Option<u64>),
+    NotLeader { leader: Option<(u64, String)> },
+    NoQuorum,
+}
+
+/// What a node says about itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeStatus {
+    pub(crate) id: u64,
+    pub(crate) role: String,
+    pub(crate) term: u64,
+    pub(crate) applied_revision: u64,
+    pub(crate) state_hash: String,
+    /// The last applied entry of the log.
+    pub(crate) applied: u64,
+    pub(super) member: Member,
+    pub(super) release: String,
+    /// The ids of removed nodes.
+    pub(super) removed: Vec<u64>,
+    /// Milliseconds since 1970.
+    pub(super) time: i64,
+    pub(super) problem: Option<String>,
+}
+
+/// A change of the members.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Change {
+    /// A node asks to take part.
+    Join {
+        id: u64,
+        member: Member,
+        /// It wants a vote as soon as it has caught up.
+        vote: bool,
+    },
+    Add {
+        id: u64,
+        address: String,
+    },
+    Remove {
+        id: u64,
+    },
+    Promote {
+        id: u64,
+    },
+    Demote {
+        id: u64,
+    },
+    Transfer {
+        id: u64,
+    },
+}
+
+/// The answer to a change of the members.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Changed {
+    Done { voter: bool },
+    Refused(String),
+    NotLeader { leader: Option<(u64, String)> },
+    NoQuorum,
+    Unconfirmed,
+}

@@ -1,0 +1,181 @@
+//! The section `cluster`: how this node talks to the other nodes.
+
+use super::diagnostic::Diagnostic;
+use super::tree::Node;
+use super::{Config, ListenAddr};
+use dgate_core::units::Duration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::path::PathBuf;
+
+/// The shortest shared secret, in characters.
+const MIN_SECRET: usize = 16;
+
+/// A cluster, whose nodes share all resources, documents and secrets.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ClusterConfig {
+    /// Address for the other nodes. Beyond loopback, it needs `tls`.
+    #[serde(default = "listen")]
+    pub listen: ListenAddr,
+    /// Host and port under which the other nodes reach this one. Default: `listen`.
+    #[serde(default)]
+    pub advertise: Option<String>,
+    /// Creates a new cluster with this node, at its first start.
+    #[serde(default)]
+    pub bootstrap: bool,
+    /// Nodes of the cluster that this node joins, as `host:port`. A DNS name may have several addresses. Without `seeds`
+    /// and `bootstrap`, the node waits for `dgate cluster add`.
+    #[serde(default)]
+    pub seeds: Vec<String>,
+    /// Certificates for mutual TLS between the nodes.
+    #[serde(default)]
+    pub tls: Option<ClusterTlsConfig>,
+    /// A shared secret of at least 16 characters instead of `tls`, for nodes on one machine.
+    #[serde(default, skip_serializing)]
+    #[schemars(extend("writeOnly" = true))]
+    pub secret: Option<String>,
+    /// Interval at which the leader sends heartbeats.
+    #[serde(default = "heartbeat")]
+    pub heartbeat: Duration,
+    /// Shortest and longest time without a leader until a node starts an election.
+    #[serde(default = "election_timeout")]
+    pub election_timeout: [Duration; 2],
+    /// Number of log entries after which a node makes a snapshot and removes older entries.
+    #[serde(default = "snapshot_after")]
+    #[schemars(range(min = 10))]
+    pub snapshot_after: u64,
+}
+
+/// Certificates of a node, in PEM. `dgate cluster cert` creates them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ClusterTlsConfig {
+    /// File with the certificate of the authority of the cluster, relative to the configuration file.
+    pub ca_cert_file: PathBuf,
+    /// File with the certificate of this node, relative to the configuration file. It serves as both server and client
+    /// certificate.
+    pub cert_file: PathBuf,
+    /// File with its private key, relative to the configuration file.
+    pub key_file: PathBuf,
+}
+
+fn listen() -> ListenAddr {
+    ListenAddr::loopback(9090)
+}
+
+fn heartbeat() -> Duration {
+    Duration::from_millis(100)
+}
+
+fn election_timeout() -> [Duration; 2] {
+    [Duration::from_millis(500), Duration::from_secs(1)]
+}
+
+fn snapshot_after() -> u64 {
+    1000
+}
+
+impl fmt::Debug for ClusterConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterConfig")
+            .field("listen", &self.listen)
+            .field("advertise", &self.advertise)
+            .field("seeds", &self.seeds)
+            .field("tls", &self.tls)
+            .finish_non_exhaustive()
+    }
+}
+
+impl ClusterConfig {
+    /// The address under which the other nodes reach this one.
+    pub fn address(&self) -> String {
+        self.advertise
+            .clone()
+            .unwrap_or_else(|| self.listen.to_string())
+    }
+
+    /// Whether a text has the form `host:port`.
+    pub(crate) fn is_address(text: &str) -> bool {
+        text.parse::<http::uri::Authority>().is_ok_and(|at| {
+            !at.host().is_empty()
+                && !text.contains('@')
+                && at.port_u16().is_some_and(|port| port > 0)
+        })
+    }
+
+    pub(super) fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
+        let mut wrong = |field: &str, detail: &str| {
+            errors.push(node.diagnose(&format!("/cluster{field}"), detail));
+        };
+        if config.storage.is_none() {
+            wrong(
+                "",
+                "a cluster needs `storage`, because its nodes must keep what they have acknowledged",
+            );
+        }
+        match (&self.tls, &self.secret) {
+            (Some(_), Some(_)) => wrong("/secret", "`secret` and `tls` exclude each other"),
+            (None, _) if !self.listen.is_loopback() => {
+                wrong(
+                    "/listen",
+                    "a cluster that listens beyond loopback needs `cluster.tls`",
+                );
+            }
+            (None, None) => wrong(
+                "",
+                "expected `tls` or `secret`, so that no other process can join",
+            ),
+            (None, Some(secret)) if secret.chars().count() < MIN_SECRET => {
+                wrong("/secret", "the secret must have at least 16 characters");
+            }
+            (None, Some(secret))
+                if secret.trim() != secret || !secret.bytes().all(|b| matches!(b, b' '..=b'~')) =>
+            {
+                wrong(
+                    "/secret",
+                    "the secret must be printable ASCII, without spaces at its ends",
+                );
+            }
+            _ => {}
+        }
+        for (at, seed) in self.seeds.iter().enumerate() {
+            if !Self::is_address(seed) {
+                wrong(&format!("/seeds/{at}"), "expected host:port");
+            }
+        }
+        if !Self::is_address(&self.address()) {
+            let field = if self.advertise.is_some() {
+                "/advertise"
+            } else {
+                "/listen"
+            };
+            wrong(field, "expected host:port, with a port other than 0");
+        }
+        if self.heartbeat < Duration::from_millis(10) {
+            wrong("/heartbeat", "heartbeat must be at least 10ms");
+        }
+        let [shortest, longest] = self.election_timeout;
+        if shortest >= longest {
+            wrong(
+                "/election_timeout",
+                "the first time must be shorter than the second one",
+            );
+        }
+        if self.heartbeat.get().saturating_mul(2) > shortest.get() {
+            wrong(
+                "/heartbeat",
+                "heartbeat must be at most half of the shorter election_timeout",
+            );
+        }
+        if self.advertise.is_none() && self.listen.get().ip().is_unspecified() {
+            wrong(
+                "/advertise",
+                "`advertise` is required, because `listen` names no specific address",
+            );
+        }
+    }
+}

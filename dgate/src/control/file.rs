@@ -1,0 +1,289 @@
+//! Applies the resources of the configuration file. The file controls only what it has declared.
+//!
+//! The digests of the last declarations are stored with the resources. A reload compares them and writes only what has
+//! changed in the file, so changes over the Admin API are kept. Resources that the file no longer declares are deleted,
+//! unless something else needs them.
+
+use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
+use crate::config::Node;
+use crate::ledger::{Declaration, Entry, FormerFile, Ledger, references, secrets};
+use crate::resource::{FileDigest, Key, Kind, READ_ONLY, Spec, State, read_bundle};
+use crate::snapshot::Globals;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use time::OffsetDateTime;
+
+/// Maximum number of attempts if other writers change the state at the same time.
+const TRIES: usize = 8;
+
+/// Maximum number of undeclared resources that a log record names.
+const NAMED: usize = 20;
+
+/// A resource in the file.
+struct Item {
+    spec: Spec,
+    /// Its JSON pointer in the file.
+    pointer: String,
+    digest: FileDigest,
+}
+
+impl Control {
+    /// Whether a configuration file has declared resources before.
+    pub(crate) fn knows_a_file(&self) -> bool {
+        !self.ledger.file().is_empty() || self.ledger.former_file().is_some()
+    }
+
+    /// Applies the resources of a configuration file together with the global settings of the same file.
+    ///
+    /// # Errors
+    /// A [`Rejection`] with pointers from the root of the bundle, and nothing has changed.
+    pub(crate) fn apply_file(
+        &self,
+        bundle: &Node,
+        globals: Option<Globals>,
+    ) -> Result<Applied, Rejection> {
+        self.take_file(bundle, globals, false)
+    }
+
+    /// Returns the changes that [`Self::apply_file`] would make, without committing them.
+    ///
+    /// # Errors
+    /// As for [`Self::apply_file`].
+    pub(crate) fn try_file(&self, bundle: &Node) -> Result<Applied, Rejection> {
+        self.take_file(bundle, None, true)
+    }
+
+    /// Whether a file is valid without anything that is stored.
+    pub(crate) fn compiles_alone(&self, bundle: &Node) -> bool {
+        let (Ok(read), Ok(ledger)) = (read_bundle(bundle), Ledger::in_memory()) else {
+            return false;
+        };
+        ledger.begin(OffsetDateTime::now_utc());
+        let entry = Entry::now(ChangeSet::bundle(read), Options::default());
+        let writer = self.writer.lock();
+        let compiled = ledger
+            .plan(entry)
+            .and_then(|mut planned| writer.compile(&mut planned, None, &ledger.committed(), None));
+        compiled.is_ok()
+    }
+
+    fn take_file(
+        &self,
+        bundle: &Node,
+        globals: Option<Globals>,
+        dry_run: bool,
+    ) -> Result<Applied, Rejection> {
+        let read = read_bundle(bundle).map_err(Rejection::Invalid)?;
+        let mut tries = 1;
+        loop {
+            let current = self.committed();
+            let items = read.iter().map(|(spec, pointer)| Item {
+                spec: spec.clone(),
+                pointer: pointer.clone(),
+                digest: digest(&current, spec.key().kind, bundle.at(pointer)),
+            });
+            let items: Vec<_> = items.collect();
+            let former = self.ledger.former_file();
+            let (ops, dropped) = match &former {
+                None => self.edit(&current, &items, globals.as_ref())?,
+                Some(former) => {
+                    let same = former.digest == current.digest(&bundle.to_json().to_string());
+                    (
+                        if same {
+                            Vec::new()
+                        } else {
+                            self.after_upgrade(&current, &items)?
+                        },
+                        Vec::new(),
+                    )
+                }
+            };
+            let declares: BTreeMap<_, _> = items
+                .iter()
+                .map(|item| (item.spec.key(), item.digest.clone()))
+                .collect();
+            let declares = Arc::new(declares);
+            let change = ChangeSet {
+                ops,
+                author: "config file".to_owned(),
+                message: String::new(),
+            };
+            let options = Options {
+                dry_run,
+                // With many other writers, the last try takes the state as it is then.
+                expected_revision: (tries < TRIES).then_some(current.revision()),
+                declaration: Some(Declaration {
+                    declares: declares.clone(),
+                    dropped,
+                }),
+                ..Options::default()
+            };
+            match self.apply_with(change, &options, globals.clone()) {
+                Err(Rejection::Revision { .. }) if tries < TRIES => tries += 1,
+                Ok(applied) => {
+                    if let (Some(former), false) = (former, dry_run) {
+                        name_undeclared(&self.committed(), &former, &declares);
+                    }
+                    return Ok(applied);
+                }
+                refused => return refused,
+            }
+        }
+    }
+
+    /// The changes since the last version of the file: the operations, and the resources that it no longer declares.
+    fn edit(
+        &self,
+        current: &State,
+        items: &[Item],
+        globals: Option<&Globals>,
+    ) -> Result<(Vec<Op>, Vec<Key>), LedgerError> {
+        let before = self.ledger.file();
+        let (mut ops, mut gone) = (Vec::new(), BTreeMap::new());
+        for item in items {
+            let key = item.spec.key();
+            let listed = before.get(&key);
+            let unchanged = listed == Some(&item.digest);
+            match self.found(current, &key)? {
+                // Deleted over the Admin API.
+                None if unchanged => drop(gone.insert(key, item)),
+                None => ops.push(item.put(item.spec.clone())),
+                Some(_) if unchanged => {}
+                Some(noted) => {
+                    let stored = current.get(&key).map(|stored| &stored.spec);
+                    ops.extend(item.changed_since(noted.as_ref().or(listed), stored));
+                }
+            }
+        }
+        // Restores deleted resources that others in the file need now.
+        let mut needed: Vec<Key> = ops.iter().filter_map(of_put).flat_map(references).collect();
+        for plugin in globals.iter().flat_map(|globals| &globals.plugins) {
+            let config = plugin.config.to_string();
+            needed.extend(secrets(&config).map(|name| Key::new(Kind::Secret, "default", name)));
+        }
+        while let Some(key) = needed.pop() {
+            if let Some(item) = gone.remove(&key) {
+                needed.extend(references(&item.spec));
+                ops.push(item.put(item.spec.clone()));
+            }
+        }
+        let declared: BTreeSet<_> = items.iter().map(|item| item.spec.key()).collect();
+        let dropped = before.keys().filter(|key| !declared.contains(*key));
+        Ok((ops, dropped.cloned().collect()))
+    }
+
+    /// The changes of the first file after an upgrade from format 1, which stored no digests of single resources.
+    /// Stored credentials, secrets and documents are kept, because they may be newer than the file.
+    fn after_upgrade(&self, current: &State, items: &[Item]) -> Result<Vec<Op>, LedgerError> {
+        let mut ops = Vec::new();
+        for item in items {
+            let key = item.spec.key();
+            let there = self.found(current, &key)?.is_some();
+            if there && key.kind == Kind::Document {
+                continue;
+            }
+            let mut spec = item.spec.clone();
+            if there {
+                spec.leave_out_credentials();
+            }
+            ops.push(item.put(spec));
+        }
+        Ok(ops)
+    }
+
+    /// The stored digest of a resource or document. `None` if it does not exist.
+    fn found(&self, current: &State, key: &Key) -> Result<Option<Option<FileDigest>>, LedgerError> {
+        if key.kind == Kind::Document {
+            return self.ledger.document_file(key, OffsetDateTime::now_utc());
+        }
+        let stored = current.get(key).filter(|stored| stored.revision > 0);
+        Ok(stored.map(|stored| stored.file.clone()))
+    }
+}
+
+impl Item {
+    fn put(&self, spec: Spec) -> Op {
+        Op::Put(Box::new(spec), self.pointer.clone())
+    }
+
+    /// Writes the resource if its declaration has changed. Credentials and the data of secrets are compared separately,
+    /// so that an edit of a consumer's groups does not restore a key that was rotated.
+    fn changed_since(&self, before: Option<&FileDigest>, stored: Option<&Spec>) -> Option<Op> {
+        let Some(before) = before else {
+            return Some(self.put(self.spec.clone()));
+        };
+        let fields = before.fields != self.digest.fields;
+        let sensitive = before.sensitive != self.digest.sensitive;
+        let mut spec = self.spec.clone();
+        match (fields, sensitive) {
+            (false, false) => return None,
+            (true, true) => {}
+            (true, false) => spec.leave_out_credentials(),
+            (false, true) => {
+                if let Some(stored) = stored {
+                    spec = stored.clone();
+                    spec.take_credentials(&self.spec);
+                }
+            }
+        }
+        Some(self.put(spec))
+    }
+}
+
+fn of_put(op: &Op) -> Option<&Spec> {
+    match op {
+        Op::Put(spec, _) => Some(&**spec),
+        _ => None,
+    }
+}
+
+/// The digests of an item as written in the file. Defaults are not included, because a later release may change them.
+fn digest(state: &State, kind: Kind, item: Option<&Node>) -> FileDigest {
+    let mut json = item.map_or(Json::Null, Node::to_json);
+    let mut sensitive = None;
+    if let Json::Object(fields) = &mut json {
+        fields.retain(|name, _| !READ_ONLY.contains(&name.as_str()));
+        sensitive = match kind {
+            Kind::Consumer => fields.remove("credentials"),
+            Kind::Secret => fields.remove("data"),
+            _ => None,
+        };
+    }
+    // Maps are sorted, so the order of fields in the file does not matter.
+    let digest = |json: &Json| state.digest(&json.to_string());
+    FileDigest {
+        fields: digest(&json),
+        sensitive: sensitive
+            .filter(|json| !json.is_null())
+            .as_ref()
+            .map(digest),
+    }
+}
+
+/// Logs the resources in the namespaces of the file that it does not declare. The first start after an upgrade does not
+/// delete them.
+fn name_undeclared(state: &State, former: &FormerFile, declares: &BTreeMap<Key, FileDigest>) {
+    let of_file = |key: &Key| {
+        former.namespaces.contains(&key.namespace)
+            || declares.contains_key(&Key::namespace(&key.namespace))
+    };
+    let besides: Vec<_> = state
+        .all()
+        .map(|(key, _)| key)
+        .filter(|key| of_file(key) && !declares.contains_key(*key))
+        .collect();
+    if besides.is_empty() {
+        return;
+    }
+    let named: Vec<_> = besides
+        .iter()
+        .take(NAMED)
+        .map(ToString::to_string)
+        .collect();
+    tracing::warn!(
+        resources = besides.len(),
+        named = named.join(", "),
+        "the configuration file does not declare these resources: they are kept, and managed over the Admin API"
+    );
+}

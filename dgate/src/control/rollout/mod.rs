@@ -1,0 +1,129 @@
+//! Starts and steers rollouts. Each action is an entry of the ledger, and takes the same steps as any other change.
+//! [`supervisor`] decides when a rollout moves on by itself, and [`guard`] compares the two versions.
+
+mod guard;
+mod supervisor;
+
+pub(super) use supervisor::Supervision;
+
+use super::{Applied, ChangeSet, Control, Options, Rejection};
+use crate::config::{Diagnostic, Span};
+use crate::ledger::rollouts::{Action, Command};
+use crate::resource::rollout::{Rollout, Settings, Status};
+use crate::resource::{Key, State};
+use crate::snapshot::Unfit;
+use crate::snapshot::split::Figures;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The figures of running rollouts, by their id and round.
+pub(crate) struct AllFigures(BTreeMap<(u64, u64), Figures>);
+
+impl AllFigures {
+    pub(crate) fn of(&self, rollout: &Rollout) -> Figures {
+        let found = self.0.get(&(rollout.id, rollout.round));
+        found.cloned().unwrap_or_default()
+    }
+}
+
+impl Control {
+    /// Starts a rollout of a changeset. It is the last rollout in the state of the result.
+    pub(crate) fn start_rollout(
+        &self,
+        change: ChangeSet,
+        settings: Settings,
+    ) -> Result<Applied, Rejection> {
+        self.command(change, Command::Start(settings))
+    }
+
+    /// `figures` are kept if the action ends the rollout.
+    pub(crate) fn steer_rollout(
+        &self,
+        id: u64,
+        action: Action,
+        author: &str,
+        figures: &Figures,
+    ) -> Result<Applied, Rejection> {
+        let change = ChangeSet {
+            author: author.to_owned(),
+            ..ChangeSet::default()
+        };
+        let figures = figures.to_json();
+        self.command(
+            change,
+            Command::Steer {
+                id,
+                action,
+                figures,
+            },
+        )
+    }
+
+    fn command(&self, change: ChangeSet, command: Command) -> Result<Applied, Rejection> {
+        let options = Options {
+            rollout: Some(Box::new(command)),
+            ..Options::default()
+        };
+        self.apply_with(change, &options, None)
+    }
+
+    /// The figures of this node.
+    pub(crate) fn own_figures(&self) -> Vec<((u64, u64), Figures)> {
+        let snapshot = self.snapshot.load();
+        let splits = snapshot.splits();
+        splits
+            .map(|s| ((s.rollout.id, s.rollout.round), s.counters.read()))
+            .collect()
+    }
+
+    /// The sums of the figures of all nodes that can be reached. Blocks.
+    pub(crate) fn figures(&self) -> AllFigures {
+        let mut all: BTreeMap<_, _> = self.own_figures().into_iter().collect();
+        let log = self.ledger.log().filter(|_| !all.is_empty());
+        for (round, figures) in log.map(|log| log.figures()).unwrap_or_default() {
+            all.entry(round).or_default().add(&figures);
+        }
+        AllFigures(all)
+    }
+}
+
+/// The error for a new rollout whose candidate cannot serve requests.
+pub(super) fn rejection(unfit: Unfit, located: &BTreeMap<Key, String>) -> Rejection {
+    match unfit {
+        Unfit::Invalid(problems) => {
+            Rejection::from_problems(problems, &|key| located.get(key).cloned())
+        }
+        Unfit::NoRoute => {
+            let detail =
+                "the changes affect no route of the namespace: apply them without a rollout";
+            Rejection::Invalid(vec![Diagnostic::new("/changes", Span::NONE, detail)])
+        }
+    }
+}
+
+/// Logs the rollouts that differ between two states.
+pub(super) fn log(before: &State, after: &State) {
+    for (rollout, now) in after.rollouts() {
+        match before.rollouts().get(rollout) {
+            Some(old) if Arc::ptr_eq(old, now) || !old.is_active() => continue,
+            None if !now.is_active() => continue,
+            _ => {}
+        }
+        let (namespace, share, reason) = (&now.settings.namespace, now.share(), &now.reason);
+        match now.status {
+            Status::Running => tracing::info!(rollout, namespace, %share, "rollout running"),
+            Status::Paused if reason.is_none() => {
+                tracing::info!(rollout, namespace, %share, "rollout paused")
+            }
+            Status::Paused => tracing::warn!(rollout, namespace, %share, reason, "rollout paused"),
+            Status::Completed => tracing::info!(
+                rollout,
+                namespace,
+                revision = now.revision,
+                "rollout completed"
+            ),
+            Status::RolledBack => tracing::warn!(rollout, namespace, reason, "rollout rolled back"),
+            Status::Aborted => tracing::info!(rollout, namespace, reason, "rollout aborted"),
+        }
+    }
+}

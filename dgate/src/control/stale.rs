@@ -1,0 +1,135 @@
+//! Chooses a snapshot if the stored state does not compile: the newest revision that does, with the current
+//! credentials.
+//!
+//! The plugins of the configuration file apply to every route. If they cause the error, the start fails instead: an
+//! older revision would restore resources that were removed since, and the file can be corrected.
+
+use super::{Ledger, Rejection};
+use crate::config::{Diagnostic, Span};
+use crate::resource::{Key, Kind, Spec, State};
+use crate::snapshot::{Compiler, Globals, Problem, Snapshot};
+use time::OffsetDateTime;
+
+/// Maximum number of earlier revisions to try before the empty state.
+const TRIED: u64 = 50;
+
+/// An older revision is in use because the last one does not compile.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("revision {serving} serves requests because revision {newest} does not compile: {reason}")]
+#[non_exhaustive]
+pub struct Stale {
+    /// The last revision.
+    pub newest: u64,
+    /// The revision in use.
+    pub serving: u64,
+    /// Why the last revision does not compile.
+    pub reason: String,
+}
+
+/// Searches the history for a revision that compiles. The last resort is the empty state, so that the configuration can
+/// be repaired through the Admin API.
+///
+/// # Errors
+/// The global plugins do not compile, or not even the empty state does.
+pub(super) fn last_good(
+    compiler: &Compiler,
+    ledger: &Ledger,
+    state: &State,
+    problems: Vec<Problem>,
+) -> Result<(Stale, Snapshot), Rejection> {
+    // Without the plugins of the file, the result shows whether they cause the error.
+    let plain = compiler.with_globals(Globals {
+        plugins: Vec::new(),
+        ..compiler.globals().clone()
+    });
+    if plain.compile(state, None).is_ok() {
+        return Err(of_plugins(problems));
+    }
+    let reason = Rejection::from_problems(problems, &|_| None);
+    let mut older = state.clone();
+    let newest = state.revision();
+    // These times are never shown.
+    let never = OffsetDateTime::UNIX_EPOCH;
+    let mut found = None;
+    for id in (newest.saturating_sub(TRIED).max(1)..=newest).rev() {
+        let changes = ledger.changes(id, id)?;
+        if changes.is_empty() {
+            // This revision and all earlier ones are no longer stored.
+            break;
+        }
+        for changed in changes.into_iter().rev() {
+            match changed.before {
+                Some(spec) => older.insert(spec, id - 1, never, never),
+                None => {
+                    older.delete(&changed.change.key);
+                }
+            }
+        }
+        older.set_revision(id - 1);
+        let guarded = with_credentials_of(state, &older);
+        if plain.compile(&guarded, None).is_ok() {
+            let snapshot = compiler.compile(&guarded, None).map_err(of_plugins)?;
+            found = Some((id - 1, snapshot));
+            break;
+        }
+    }
+    let (serving, snapshot) = match found {
+        Some(found) => found,
+        // If not even the empty state compiles, the error is not in the state.
+        None => match compiler.compile(&State::default(), None) {
+            Ok(snapshot) => (0, snapshot),
+            Err(_) => return Err(reason),
+        },
+    };
+    let stale = Stale {
+        newest,
+        serving,
+        reason: reason.to_string(),
+    };
+    tracing::error!(
+        newest,
+        serving,
+        reason = stale.reason,
+        "the stored configuration does not compile: using an older revision"
+    );
+    Ok((stale, snapshot))
+}
+
+/// Replaces the credentials and secrets of an older state by those of `today`, so that nobody gets access who does not
+/// have it today. Deleted consumers keep their names, which plugins may refer to, but have no credentials.
+fn with_credentials_of(today: &State, older: &State) -> State {
+    let mut state = older.clone();
+    for (key, stored) in older.of_kind(Kind::Consumer) {
+        if let (None, Spec::Consumer(gone)) = (today.get(key), &stored.spec) {
+            let mut gone = gone.clone();
+            gone.credentials = None;
+            let spec = Spec::Consumer(gone);
+            state.insert(spec, stored.revision, stored.created_at, stored.updated_at);
+        }
+    }
+    for (key, _) in older.of_kind(Kind::Secret) {
+        state.delete(key);
+    }
+    for kind in [Kind::Consumer, Kind::Secret] {
+        for (key, stored) in today.of_kind(kind) {
+            if older.get(&Key::namespace(&key.namespace)).is_some() {
+                let spec = stored.spec.clone();
+                state.insert(spec, stored.revision, stored.created_at, stored.updated_at);
+            }
+        }
+    }
+    state
+}
+
+/// The error for global plugins that do not match the state, with their place in the configuration file.
+fn of_plugins(problems: Vec<Problem>) -> Rejection {
+    let wrong = |found: Diagnostic| {
+        let detail = format!(
+            "`proxy.plugins` conflicts with the stored resources: {}",
+            found.detail
+        );
+        Diagnostic::new("/proxy/plugins", Span::NONE, detail)
+    };
+    let found = Rejection::from_problems(problems, &|_| None).into_diagnostics();
+    Rejection::Invalid(found.into_iter().map(wrong).collect())
+}

@@ -1,0 +1,123 @@
+//! Applies the resources of a file, and finds the positions of their errors in it.
+
+use super::StartError;
+use crate::config::{ConfigError, Diagnostic, Files, Node, Problem, place_in};
+use crate::control::{Applied, ChangeSet, Control, Options, Rejection};
+use crate::resource::read_bundle;
+use crate::snapshot::Globals;
+use std::path::Path;
+
+/// A bundle in a configuration file.
+pub(crate) struct Declared<'a> {
+    pub(crate) bundle: &'a Node,
+    /// The files whose texts the bundle includes.
+    pub(crate) files: &'a Files,
+    /// The file that contains the bundle.
+    pub(crate) source: Option<&'a Path>,
+    /// The JSON pointer of the bundle in that file.
+    pub(crate) prefix: &'static str,
+}
+
+impl Declared<'_> {
+    fn invalid(&self, found: Vec<Diagnostic>) -> StartError {
+        let mut text = None;
+        let mut place = |diagnostic| {
+            // Read only if there is an error, and only once. If the file no longer exists, the message has no excerpt.
+            let text = text.get_or_insert_with(|| {
+                // A pipe has already been read, and reading it again would block forever.
+                let file = self.source.filter(|path| path.is_file());
+                let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+                file.map(read).unwrap_or_default()
+            });
+            self.place(diagnostic, text)
+        };
+        let problems = found.into_iter().map(&mut place).collect();
+        StartError::Config(ConfigError::of(self.source, problems))
+    }
+
+    /// Finds the position of an error, in `text` or in an included file.
+    fn place(&self, mut found: Diagnostic, text: &str) -> Problem {
+        let mut file = None;
+        let node = self.bundle.at(&found.pointer);
+        if let Some(within) = &found.within {
+            if let Some(path) = self.files.get(&found.pointer) {
+                file = Some(path.clone());
+                found.span = Some(within.span);
+                found.detail.clone_from(&within.detail);
+            } else if let Some(node) = node
+                && let Some(value) = node.as_str()
+                && let Some(span) = place_in(text, node.span, value, within.span)
+            {
+                found.span = Some(span);
+                found.detail.clone_from(&within.detail);
+            }
+        }
+        if found.span.is_none() && found.pointer.is_empty() {
+            // The error is not in the bundle, but in a global plugin or a stored resource.
+            return Problem {
+                diagnostic: found,
+                variable: None,
+                file,
+            };
+        }
+        if found.span.is_none() {
+            let placed = self.bundle.diagnose(&found.pointer, "");
+            found.span = placed.span;
+        }
+        Problem {
+            diagnostic: Diagnostic {
+                pointer: format!("{}{}", self.prefix, found.pointer),
+                ..found
+            },
+            variable: None,
+            file,
+        }
+    }
+}
+
+/// Applies what a configuration file declares; a file without resources declares none. See `control/file.rs`.
+///
+/// `globals` are applied together with the bundle, because each may need the other.
+pub(crate) fn take_declared(
+    control: &Control,
+    declared: Option<&Declared<'_>>,
+    globals: Option<Globals>,
+) -> Result<(), StartError> {
+    if declared.is_none() && !control.knows_a_file() {
+        return Ok(());
+    }
+    let nothing = Node::from_json(&serde_json::json!({}));
+    let empty = Declared {
+        bundle: &nothing,
+        files: &Files::new(),
+        source: None,
+        prefix: "/resources",
+    };
+    let declared = declared.unwrap_or(&empty);
+    done(control.apply_file(declared.bundle, globals), declared)
+}
+
+/// Applies a bundle as one changeset. Other resources in its namespaces are deleted.
+pub(crate) fn apply_bundle(control: &Control, declared: &Declared<'_>) -> Result<(), StartError> {
+    let read = read_bundle(declared.bundle).map_err(|found| declared.invalid(found))?;
+    let change = ChangeSet {
+        author: "config file".to_owned(),
+        ..ChangeSet::bundle(read)
+    };
+    let options = Options {
+        prune: true,
+        ..Options::default()
+    };
+    done(control.apply(change, &options), declared)
+}
+
+fn done(result: Result<Applied, Rejection>, declared: &Declared<'_>) -> Result<(), StartError> {
+    match result {
+        Ok(_) => Ok(()),
+        Err(Rejection::Storage(error)) => Err(StartError::Storage(error.to_string())),
+        Err(error @ (Rejection::NoQuorum | Rejection::Unconfirmed | Rejection::Detached(_))) => {
+            Err(StartError::Storage(error.to_string()))
+        }
+        Err(rejection) => Err(declared.invalid(rejection.into_diagnostics())),
+    }
+}

@@ -1,0 +1,144 @@
+//! Connects a gateway to the listeners and workers of a [`Server`].
+
+use super::{DGate, Handling, StartError};
+use crate::config::ListenAddr;
+use crate::server::{
+    ConnInfo, ConnLimits, Drain, Handler, Host, Inherited, Listen, Server, Upload,
+};
+#[cfg(feature = "tls")]
+use crate::snapshot::certificates::{Handshake, Served};
+use bytes::Bytes;
+use dgate_core::body::boxed;
+use dgate_core::layer::trace::Recorded;
+use dgate_core::reply::problem_json;
+use dgate_core::upstream::{HeaderCase, TunnelGuard};
+use dgate_core::{ErrorKind, Request};
+use http::StatusCode;
+use std::sync::Arc;
+
+impl Listen {
+    /// A listener for plain HTTP.
+    pub(crate) fn parse(text: &str) -> Result<Self, StartError> {
+        let address = text.parse::<ListenAddr>().map_err(|e| StartError::Io {
+            what: format!("listen on {text}"),
+            source: std::io::Error::new(std::io::ErrorKind::InvalidInput, e.to_string()),
+        })?;
+        Ok(Self {
+            address: address.get(),
+            #[cfg(feature = "tls")]
+            tls: None,
+        })
+    }
+}
+
+impl Server {
+    /// Binds addresses for plain HTTP and starts the workers. 0 workers means one per core. Port 0 selects a free port.
+    ///
+    /// # Errors
+    /// An address is invalid or cannot be bound.
+    pub fn start<A: AsRef<str>>(
+        gateway: &DGate,
+        listen: &[A],
+        workers: usize,
+    ) -> Result<Self, StartError> {
+        let listen = listen.iter().map(|text| Listen::parse(text.as_ref()));
+        let listen = listen.collect::<Result<Vec<_>, _>>()?;
+        Self::start_all(gateway, listen, workers, &mut Inherited::none())
+    }
+
+    pub(crate) fn start_all(
+        gateway: &DGate,
+        listen: Vec<Listen>,
+        workers: usize,
+        inherited: &mut Inherited,
+    ) -> Result<Self, StartError> {
+        let server = Self::start_held(gateway, listen, workers, inherited)?;
+        server.release();
+        Ok(server)
+    }
+
+    /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
+    pub(crate) fn start_held(
+        gateway: &DGate,
+        listen: Vec<Listen>,
+        workers: usize,
+        inherited: &mut Inherited,
+    ) -> Result<Self, StartError> {
+        #[cfg(feature = "tls")]
+        let first_tls = listen.iter().position(|one| one.tls.is_some());
+        #[cfg(feature = "tls")]
+        let on_80 = (listen.iter()).any(|one| one.tls.is_none() && one.address.port() == 80);
+        let server =
+            Self::open(gateway, listen, workers, inherited).map_err(StartError::io("start"))?;
+        #[cfg(feature = "tls")]
+        if let Some(at) = first_tls {
+            gateway.set_https_port(server.addresses()[at].port(), on_80);
+        }
+        Ok(server)
+    }
+}
+
+impl Host for DGate {
+    type Handler = Proxy;
+
+    fn handler(&self, drain: Drain) -> Proxy {
+        Proxy::new(self.clone(), drain)
+    }
+
+    fn limits(&self) -> ConnLimits {
+        self.settings().limits
+    }
+
+    fn max_connections(&self) -> (Option<usize>, Option<u32>) {
+        let settings = self.settings();
+        (settings.max_connections, settings.max_connections_per_ip)
+    }
+
+    #[cfg(feature = "tls")]
+    fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
+        self.control().snapshot().load().handshake(name, default)
+    }
+}
+
+/// The gateway as a handler for connections.
+#[derive(Clone)]
+pub(crate) struct Proxy {
+    gateway: DGate,
+    tunnels: TunnelGuard,
+}
+
+impl Proxy {
+    fn new(gateway: DGate, drain: Drain) -> Self {
+        let tunnels = TunnelGuard::new(move || {
+            let guard = Arc::new(drain.guard());
+            let told = guard.clone();
+            (guard, async move { told.draining().await })
+        });
+        Self { gateway, tunnels }
+    }
+}
+
+impl Handler for Proxy {
+    type Body = Recorded;
+    type Future = Handling;
+
+    fn call(&self, conn: &Arc<ConnInfo>, req: http::Request<Upload>) -> Handling {
+        let req: Request = req.map(boxed);
+        self.gateway.handle(Some(conn), req, Some(&self.tunnels))
+    }
+
+    fn header_case(&self) -> HeaderCase {
+        self.gateway.settings().header_case
+    }
+
+    fn refusal(&self, status: StatusCode) -> Bytes {
+        let kind = match status {
+            StatusCode::REQUEST_TIMEOUT => ErrorKind::RequestTimeout,
+            StatusCode::URI_TOO_LONG => ErrorKind::UriTooLong,
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => ErrorKind::HeadersTooLarge,
+            StatusCode::NOT_IMPLEMENTED => ErrorKind::NotImplemented,
+            _ => ErrorKind::BadRequest,
+        };
+        problem_json(status, kind.code(), kind.title(), kind.title(), "")
+    }
+}

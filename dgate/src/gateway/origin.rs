@@ -1,0 +1,230 @@
+//! Headers that describe the origin of a request: the names that applications read, and the formats of the scheme.
+
+use dgate_core::exchange::PublicAddress;
+use http::header::{FORWARDED, ORIGIN};
+use http::uri::Authority;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+pub(super) const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(super) const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub(super) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// Whether applications may read the client's address, scheme or host from a header. Other spellings count too, because
+/// CGI and similar interfaces replace every character other than letters and digits with `_`.
+pub(super) fn tells_origin(name: &HeaderName) -> bool {
+    let name = name.as_str().as_bytes();
+    // Selected by the first letter, because this runs for every header of every request.
+    let known: &[&str] = match name {
+        [b'x', mark, b'f', ..] if !mark.is_ascii_alphanumeric() => {
+            let family = "x-forwarded";
+            let same = name.len() >= family.len() && alike(&name[..family.len()], family);
+            return same && name.get(family.len()).is_none_or(is_mark);
+        }
+        [b'x', ..] => &[
+            "x-real-ip",
+            "x-client-ip",
+            "x-cluster-client-ip",
+            "x-remote-ip",
+            "x-remote-addr",
+            "x-originating-ip",
+            "x-original-forwarded-for",
+            "x-envoy-external-address",
+            "x-appengine-user-ip",
+            "x-azure-clientip",
+            "x-azure-socketip",
+            "x-scheme",
+            "x-url-scheme",
+        ],
+        [b'f', ..] => &[
+            "forwarded",
+            "forwarded-for",
+            "fastly-client-ip",
+            "fly-client-ip",
+            "front-end-https",
+        ],
+        [b'c', ..] => &[
+            "client-ip",
+            "cf-connecting-ip",
+            "cf-connecting-ipv6",
+            "cf-pseudo-ipv4",
+            "cf-visitor",
+            "cloudfront-forwarded-proto",
+            "cloudfront-viewer-address",
+        ],
+        [b't', ..] => &["true-client-ip"],
+        [b'd', ..] => &["do-connecting-ip"],
+        [b'p', ..] => &["proxy-client-ip"],
+        [b'r', ..] => &["remote-addr"],
+        [b'w', ..] => &["wl-proxy-client-ip"],
+        _ => return false,
+    };
+    known.iter().any(|known| alike(name, known))
+}
+
+/// Whether a name has other characters where usual names have hyphens. Proxies forward such headers from clients
+/// unchanged.
+pub(super) fn is_misspelt(name: &HeaderName) -> bool {
+    let name = name.as_str().as_bytes();
+    name.iter().any(|b| is_mark(b) && *b != b'-')
+}
+
+fn is_mark(byte: &u8) -> bool {
+    !byte.is_ascii_alphanumeric()
+}
+
+fn alike(name: &[u8], known: &str) -> bool {
+    let same = |(a, b): (&u8, u8)| *a == b || (b == b'-' && is_mark(a));
+    name.len() == known.len() && name.iter().zip(known.bytes()).all(same)
+}
+
+/// Normalises the scheme from a trusted proxy to `http` or `https` in [`PROTO`], as applications expect it. Returns
+/// `false` if there is no known scheme.
+pub(super) fn settle_scheme(headers: &mut HeaderMap) -> bool {
+    let mut lines = headers.get_all(PROTO).iter();
+    let scheme = match (lines.next(), lines.next()) {
+        (Some(only), None) if only == "https" || only == "http" => return true,
+        (Some(first), _) => scheme(first.as_bytes()),
+        (None, _) => scheme_beside(headers),
+    };
+    if let Some(scheme) = scheme {
+        headers.insert(PROTO, HeaderValue::from_static(scheme));
+    }
+    scheme.is_some()
+}
+
+/// A list has one entry per proxy, and the first one describes the client.
+fn scheme(said: &[u8]) -> Option<&'static str> {
+    let mut hops = said.split(|b| *b == b',').map(<[u8]>::trim_ascii);
+    let first = hops.find(|hop| !hop.is_empty())?;
+    let one_of = |known: [&str; 3]| {
+        known
+            .iter()
+            .any(|k| first.eq_ignore_ascii_case(k.as_bytes()))
+    };
+    match () {
+        // The scheme of a WebSocket from Traefik, and the value of a switch.
+        () if one_of(["https", "wss", "on"]) => Some("https"),
+        () if one_of(["http", "ws", "off"]) => Some("http"),
+        () => None,
+    }
+}
+
+/// The scheme from headers that proxies without [`PROTO`] use.
+fn scheme_beside(headers: &HeaderMap) -> Option<&'static str> {
+    let names = [
+        "x-forwarded-scheme",
+        "x-forwarded-protocol",
+        "x-forwarded-ssl",
+        "front-end-https",
+    ];
+    let mut said = names.iter().filter_map(|name| headers.get(*name));
+    if let Some(scheme) = said.find_map(|said| scheme(said.as_bytes())) {
+        return Some(scheme);
+    }
+    // RFC 7239 §4: `for=192.0.2.60;proto=https, for=…`.
+    let first = headers.get(FORWARDED)?.to_str().ok()?.split(',').next()?;
+    first.split(';').find_map(|pair| {
+        let (name, value) = pair.split_once('=')?;
+        let is_proto = name.trim().eq_ignore_ascii_case("proto");
+        is_proto.then(|| scheme(value.trim().trim_matches('"').as_bytes()))?
+    })
+}
+
+/// The client's port according to the scheme in [`PROTO`]: the port in `host`, or the default port of the scheme.
+pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> HeaderValue {
+    let host = headers.get(HOST).or(host);
+    // In a list, the first entry is the host that the client asked for.
+    let host = host.and_then(|hosts| hosts.as_bytes().split(|b| *b == b',').next());
+    let port = host.and_then(|host| Authority::try_from(host.trim_ascii()).ok()?.port_u16());
+    let secure = || headers.get(PROTO).is_some_and(|proto| proto == "https");
+    match port {
+        Some(port) => port.into(),
+        None if secure() => HeaderValue::from_static("443"),
+        None => HeaderValue::from_static("80"),
+    }
+}
+
+/// The address that the client asked for, according to a trusted proxy.
+pub(super) fn reported_address(headers: &HeaderMap) -> Option<PublicAddress> {
+    let https = headers.get(PROTO).is_some_and(|proto| proto == "https");
+    let host = headers.get(HOST)?.to_str().ok()?.split(',').next()?.trim();
+    let mut address = PublicAddress::new(https, HeaderValue::from_str(host).ok()?);
+    let prefix = headers
+        .get("x-forwarded-prefix")
+        .and_then(|p| p.to_str().ok());
+    address.prefix = prefix
+        .filter(|p| p.starts_with('/') && !p.contains(','))
+        .map(Into::into);
+    Some(address)
+}
+
+/// Whether a request comes from a page of `host`.
+pub(super) fn is_same_origin(headers: &HeaderMap, host: &HeaderValue) -> bool {
+    let origin = headers
+        .get(ORIGIN)
+        .and_then(|o| o.to_str().ok()?.split_once("://"));
+    origin.is_some_and(|(_, named)| named.as_bytes().eq_ignore_ascii_case(host.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognises_origin_headers_in_all_spellings() {
+        for (name, tells) in [
+            ("x-forwarded-for", true),
+            ("x_forwarded_for", true),
+            ("x.forwarded-anything", true),
+            ("x-forwarded", true),
+            ("x-forward", false),
+            ("x-forwardedness", false),
+            ("xforwarded-for", false),
+            ("forwarded", true),
+            ("x-real-ip", true),
+            ("x_real-ip", true),
+            ("x-real-ips", false),
+            ("true_client_ip", true),
+            ("cf-connecting-ip", true),
+            ("cookie", false),
+            ("content-type", false),
+            ("te", false),
+            ("x", false),
+        ] {
+            let header = HeaderName::from_static(name);
+            assert_eq!(tells_origin(&header), tells, "{name}");
+        }
+        assert!(is_misspelt(&HeaderName::from_static("x-real_ip")));
+        assert!(!is_misspelt(&REAL_IP));
+    }
+
+    #[test]
+    fn parses_all_usual_forms_of_the_scheme() {
+        for (name, said, settled) in [
+            ("x-forwarded-proto", "https", Some("https")),
+            ("x-forwarded-proto", "HTTPS", Some("https")),
+            ("x-forwarded-proto", "wss", Some("https")),
+            ("x-forwarded-proto", "ws", Some("http")),
+            ("x-forwarded-proto", "https, http", Some("https")),
+            ("x-forwarded-proto", "http,https", Some("http")),
+            ("x-forwarded-ssl", "on", Some("https")),
+            ("front-end-https", "On", Some("https")),
+            ("x-forwarded-scheme", "http", Some("http")),
+            (
+                "forwarded",
+                "for=192.0.2.1;Proto=\"https\", proto=http",
+                Some("https"),
+            ),
+            ("forwarded", "for=192.0.2.1", None),
+            ("x-forwarded-for", "192.0.2.1", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(name, HeaderValue::from_static(said));
+            assert_eq!(settle_scheme(&mut headers), settled.is_some(), "{said}");
+            let seen = headers.get(PROTO).map(|value| value.to_str().unwrap());
+            assert_eq!(seen, settled, "{name}: {said}");
+        }
+    }
+}

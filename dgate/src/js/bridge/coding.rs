@@ -1,0 +1,239 @@
+//! Content codings (RFC 9110 §8.4). Modules read decoded bodies, and a body that they only pass on stays compressed.
+//!
+//! Modules copy the headers of a message to a new one with another body. The original `Content-Encoding` is then wrong,
+//! while one that the module has set for its own bytes is right. The original is therefore *marked*. Copies of the value
+//! keep the mark, and iteration omits the header, because a string cannot carry the mark.
+
+use super::budget::Budget;
+use async_compression::tokio::bufread::{
+    BrotliDecoder, DeflateDecoder, GzipDecoder, ZlibDecoder, ZstdDecoder,
+};
+use async_compression::zstd::DParameter;
+use bytes::BytesMut;
+use dgate_core::{Body, Error, ErrorKind};
+use futures_util::{TryStreamExt, stream};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
+use smallvec::SmallVec;
+use std::io;
+use std::pin::Pin;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio_util::io::{ReaderStream, StreamReader};
+
+/// Maximum number of codings of one body. Each needs a decoder with its own window.
+const LAYERS: usize = 3;
+
+/// The largest decoded chunk, in bytes.
+const CHUNK: usize = 32 * 1024;
+
+/// The largest window of zstd in HTTP is 8 MiB (RFC 9659).
+const ZSTD_WINDOW_LOG: u32 = 23;
+
+type Reader = Pin<Box<dyn AsyncBufRead + Send>>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Gzip,
+    Deflate,
+    Brotli,
+    Zstd,
+}
+
+impl Format {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Gzip => "gzip",
+            Self::Deflate => "deflate",
+            Self::Brotli => "br",
+            Self::Zstd => "zstd",
+        }
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        if name.eq_ignore_ascii_case("x-gzip") {
+            return Some(Self::Gzip);
+        }
+        let mut all = [Self::Gzip, Self::Deflate, Self::Brotli, Self::Zstd].into_iter();
+        all.find(|format| name.eq_ignore_ascii_case(format.name()))
+    }
+
+    /// The memory that the window of a decoder may take after this much output. `first` is the first byte of its input.
+    fn window(self, first: u8, output: usize) -> usize {
+        match self {
+            // The decoder may fill its whole window before it returns a chunk. RFC 7932 §9.1 defines the size.
+            Self::Brotli if output >= CHUNK && first & 1 == 1 => 1 << (17 + ((first >> 1) & 7)),
+            Self::Zstd => output.min(1 << ZSTD_WINDOW_LOG),
+            _ => 0,
+        }
+    }
+
+    fn decoder(self, first: u8, input: Reader) -> io::Result<Reader> {
+        // With `multiple_members`, a decoder reads all input. Otherwise the upstream could get data that the module has
+        // not seen.
+        macro_rules! reader {
+            ($decoder:expr) => {{
+                let mut decoder = $decoder;
+                decoder.multiple_members(true);
+                Box::pin(BufReader::with_capacity(CHUNK, decoder)) as Reader
+            }};
+        }
+        Ok(match self {
+            Self::Gzip => reader!(GzipDecoder::new(input)),
+            Self::Deflate if first & 0x0f == 8 => reader!(ZlibDecoder::new(input)),
+            // Some servers omit the zlib header, and browsers accept that.
+            Self::Deflate => reader!(DeflateDecoder::new(input)),
+            // The library accepts an extension with windows of up to 1 GiB, which is not valid in `br`.
+            Self::Brotli if first & 0x7f == 0x11 => {
+                return Err(io::Error::other("the brotli window is too large"));
+            }
+            Self::Brotli => brotli(input),
+            Self::Zstd => {
+                let window = DParameter::window_log_max(ZSTD_WINDOW_LOG);
+                reader!(ZstdDecoder::with_params(input, &[window]))
+            }
+        })
+    }
+}
+
+/// Decodes one brotli stream. Further data is an error, because a second stream would have an unchecked window.
+fn brotli(input: Reader) -> Reader {
+    type Decoder = BrotliDecoder<Reader>;
+    async fn next(mut decoder: Decoder) -> io::Result<Option<(BytesMut, Decoder)>> {
+        let mut chunk = BytesMut::with_capacity(CHUNK);
+        if decoder.read_buf(&mut chunk).await? > 0 {
+            return Ok(Some((chunk, decoder)));
+        }
+        let mut rest = decoder.into_inner();
+        if !rest.fill_buf().await?.is_empty() {
+            return Err(io::Error::other("data follows the brotli stream"));
+        }
+        Ok(None)
+    }
+    let chunks = stream::try_unfold(Decoder::new(input), next);
+    Box::pin(StreamReader::new(chunks))
+}
+
+/// The codings of a body, in the order in which they were applied.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Coding(SmallVec<[Format; LAYERS]>);
+
+impl Coding {
+    /// The coding of a message. `None` if it has none, or an unsupported one.
+    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+        let mut formats = SmallVec::<[Format; LAYERS]>::new();
+        for value in headers.get_all(CONTENT_ENCODING) {
+            for name in value.to_str().ok()?.split(',').map(str::trim) {
+                if !name.is_empty() && !name.eq_ignore_ascii_case("identity") {
+                    formats.push(Format::named(name)?);
+                }
+            }
+        }
+        (1..=LAYERS)
+            .contains(&formats.len())
+            .then_some(Self(formats))
+    }
+
+    /// Like [`Self::of`], and marks the header as the original one.
+    pub(super) fn mark(headers: &mut HeaderMap) -> Option<Self> {
+        let coding = Self::of(headers);
+        set_mark(headers, coding.is_some());
+        coding
+    }
+
+    /// Sets `Content-Encoding`.
+    pub(super) fn declare(&self, headers: &mut HeaderMap) {
+        let names: Vec<_> = self.0.iter().map(|format| format.name()).collect();
+        if let Ok(value) = HeaderValue::try_from(names.join(", ")) {
+            super::message::put(headers, CONTENT_ENCODING, value);
+        }
+    }
+
+    /// Whether this `Accept-Encoding` lists the coding.
+    pub(super) fn is_accepted(&self, accepted: Option<&HeaderValue>) -> bool {
+        accepted.is_some_and(|list| self.0.iter().all(|f| formats(list).any(|a| a == *f)))
+    }
+
+    /// Decodes a body while it streams. `invalid` is the kind of the error for corrupt data. The windows of the decoders
+    /// count towards `windows`.
+    pub(super) fn decode(self, body: Body, invalid: ErrorKind, windows: Option<Budget>) -> Body {
+        let chunks = stream::once(async move {
+            let input = body.into_data_stream().map_err(io::Error::other);
+            let mut reader: Reader = Box::pin(StreamReader::new(input));
+            for format in self.0.into_iter().rev() {
+                let Some(first) = reader.fill_buf().await?.first().copied() else {
+                    reader = Box::pin(tokio::io::empty());
+                    break;
+                };
+                let chunks = ReaderStream::with_capacity(format.decoder(first, reader)?, CHUNK);
+                let (mut share, mut output) = (windows.as_ref().map(Budget::share), 0_usize);
+                reader = Box::pin(StreamReader::new(chunks.and_then(move |chunk| {
+                    output = output.saturating_add(chunk.len());
+                    let fits = match &mut share {
+                        Some(share) => share.grow_window(format.window(first, output)),
+                        None => Ok(()),
+                    };
+                    async move {
+                        if let Err(error) = fits {
+                            return Err(io::Error::other(axum_core::Error::new(error)));
+                        }
+                        // A few bytes can decode to gigabytes, so other requests get a turn after each chunk.
+                        tokio::task::yield_now().await;
+                        Ok(chunk)
+                    }
+                })));
+            }
+            io::Result::Ok(ReaderStream::with_capacity(reader, CHUNK))
+        });
+        Body::from_stream(chunks.try_flatten().map_err(move |error: io::Error| {
+            match error.downcast::<axum_core::Error>() {
+                Ok(of_body) => Error::classify(of_body.into()),
+                Err(error) => Error::new(invalid)
+                    .with_detail("the body does not match its Content-Encoding")
+                    .with_cause(error),
+            }
+        }))
+    }
+}
+
+/// Whether `Content-Encoding` comes from a message that the gateway has given to a hook.
+pub(super) fn is_marked(headers: &HeaderMap) -> bool {
+    headers
+        .get(CONTENT_ENCODING)
+        .is_some_and(HeaderValue::is_sensitive)
+}
+
+/// The mark is the flag `sensitive`, which is the only data that a header value has besides its bytes.
+pub(super) fn set_mark(headers: &mut HeaderMap, marked: bool) {
+    if let Some(value) = headers.get_mut(CONTENT_ENCODING) {
+        value.set_sensitive(marked);
+    }
+}
+
+/// The supported formats that an `Accept-Encoding` allows.
+fn formats(accepted: &HeaderValue) -> impl Iterator<Item = Format> {
+    accepted
+        .to_str()
+        .unwrap_or("")
+        .split(',')
+        .filter_map(|entry| {
+            let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));
+            let refused = weight
+                .split_once('=')
+                .is_some_and(|(_, q)| q.trim().parse() == Ok(0.0_f32));
+            Format::named(name.trim()).filter(|_| !refused)
+        })
+}
+
+/// Removes unsupported codings from `Accept-Encoding`, because a module may copy the header of its client.
+pub(crate) fn narrow(headers: &mut HeaderMap) {
+    if !headers.contains_key(ACCEPT_ENCODING) {
+        return;
+    }
+    let lists = headers.get_all(ACCEPT_ENCODING).iter();
+    let mut names: Vec<_> = lists.flat_map(formats).map(Format::name).collect();
+    if names.is_empty() {
+        names.push("identity");
+    }
+    if let Ok(value) = HeaderValue::try_from(names.join(", ")) {
+        super::message::put(headers, ACCEPT_ENCODING, value);
+    }
+}

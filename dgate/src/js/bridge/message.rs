@@ -1,0 +1,249 @@
+//! Makes the head of a message that leaves the engine agree with its body: length, coding, validators and upgrade.
+//!
+//! Modules copy headers from one message to another, so these headers often describe another body.
+
+use super::body::OutBody;
+use super::coding::{Coding, is_marked, set_mark};
+use super::request::{is_framing, unframe};
+use super::tape::Side;
+use super::validators::{Validators, lists};
+use crate::js::vm::Vm;
+use dgate_core::{Body, Exchange, Response};
+use http::header::{
+    ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, ETAG, HeaderMap, HeaderName,
+    HeaderValue, IF_NONE_MATCH, UPGRADE, VARY,
+};
+use http::{Method, StatusCode};
+use http_body::Body as _;
+use rquickjs::{Ctx, Exception, Result};
+
+/// The parts of the client's request on which the form of the response depends.
+#[derive(Default)]
+pub(crate) struct Asked {
+    /// GET or HEAD.
+    reads: bool,
+    pub(super) head: bool,
+    accept_encoding: Option<HeaderValue>,
+    if_none_match: Option<HeaderValue>,
+    /// The validators of `ctx.response`, if the hook has one.
+    given: Option<Validators>,
+}
+
+impl Asked {
+    pub(crate) fn of(method: &Method, headers: &HeaderMap) -> Self {
+        Self {
+            reads: matches!(*method, Method::GET | Method::HEAD),
+            head: method == Method::HEAD,
+            accept_encoding: headers.get(ACCEPT_ENCODING).cloned(),
+            if_none_match: headers.get(IF_NONE_MATCH).cloned(),
+            given: None,
+        }
+    }
+
+    /// Adds the response that a response modifier gets.
+    pub(crate) fn answered(
+        mut self,
+        exchange: &Exchange,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Self {
+        self.given = Some(Validators::of(headers));
+        Received::status(exchange, status, headers);
+        self
+    }
+
+    /// Renews copied validators. Returns whether the client already has this body.
+    fn has(&self, vm: &Vm<'_>, headers: &mut HeaderMap, body: Option<&[u8]>) -> bool {
+        if !self.reads || Validators::of(headers).is_empty() {
+            return false;
+        }
+        let fetched = Received::with(vm, |received| Some(received.validators.clone()));
+        let mut renewed = false;
+        for validators in self.given.iter().chain(fetched.iter().flatten()) {
+            renewed |= validators.renew(headers, body);
+        }
+        let tags = self.if_none_match.as_ref().zip(headers.get(ETAG));
+        renewed && tags.is_some_and(|(known, tag)| lists(known, tag))
+    }
+}
+
+/// What the modules of an exchange have received, and may copy to a new response.
+#[derive(Clone, Default)]
+pub(crate) struct Received {
+    /// Those of responses to `fetch`.
+    validators: Vec<Validators>,
+    /// The last status that has no body.
+    bodiless: Option<u16>,
+    /// The protocol that an upstream has switched to.
+    protocol: Option<HeaderValue>,
+}
+
+impl Received {
+    /// Records a response to `fetch`.
+    pub(crate) fn fetched(exchange: &Exchange, response: &Response) {
+        Self::status(exchange, response.status(), response.headers());
+        let validators = Validators::of(response.headers());
+        if !validators.is_empty() {
+            let mut vars = exchange.vars();
+            vars.get_or_insert_default::<Self>()
+                .validators
+                .push(validators);
+        }
+    }
+
+    fn status(exchange: &Exchange, status: StatusCode, headers: &HeaderMap) {
+        if is_bodiless(status.as_u16()) {
+            let mut vars = exchange.vars();
+            let received = vars.get_or_insert_default::<Self>();
+            match status {
+                StatusCode::SWITCHING_PROTOCOLS => {
+                    received.protocol = headers.get(UPGRADE).cloned()
+                }
+                _ => received.bodiless = Some(status.as_u16()),
+            }
+        }
+    }
+
+    /// Whether the current exchange has received this status, which has no body.
+    pub(super) fn has_status(vm: &Vm<'_>, status: u16) -> bool {
+        let has = |received: &Self| match status {
+            101 => Some(received.protocol.is_some()),
+            _ => Some(received.bodiless == Some(status)),
+        };
+        Self::with(vm, has).unwrap_or(false)
+    }
+
+    fn with<T>(vm: &Vm<'_>, look: impl FnOnce(&Self) -> Option<T>) -> Option<T> {
+        let current = vm.current.borrow();
+        let exchange = current.as_ref()?.exchange();
+        look(exchange.vars().get::<Self>()?)
+    }
+}
+
+/// Whether responses with this status never have a body.
+pub(super) fn is_bodiless(status: u16) -> bool {
+    matches!(status, 101 | 204 | 205 | 304)
+}
+
+/// Sets a header. `HeaderMap::insert` would panic if a module has filled the map.
+pub(crate) fn put(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
+    drop(headers.try_insert(name, value));
+}
+
+/// Sets the headers of an upgrade, in a request or a response.
+pub(crate) fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    put(headers, UPGRADE, protocol);
+    put(headers, CONNECTION, HeaderValue::from_static("upgrade"));
+}
+
+/// Declares an empty body for methods that expect one, because some servers respond with 411 otherwise.
+pub(crate) fn declare_empty(method: &Method, headers: &mut HeaderMap, body: &Body) {
+    if matches!(*method, Method::POST | Method::PUT | Method::PATCH)
+        && body.size_hint().exact() == Some(0)
+    {
+        put(headers, CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+}
+
+/// Gives changed headers the framing of the original ones, because the body is the same.
+pub(crate) fn reframe(headers: &mut HeaderMap, original: &HeaderMap) {
+    unframe(headers);
+    set_mark(headers, false);
+    for (name, value) in original.iter().filter(|(name, _)| is_framing(name)) {
+        drop(headers.try_append(name, value.clone()));
+    }
+}
+
+/// Settles the coding of a request. The client's upload stays as it is, and other bodies are decoded.
+pub(super) fn request<'js>(headers: &mut HeaderMap, body: OutBody<'js>) -> OutBody<'js> {
+    coded(headers, body, |_, side, _| {
+        matches!(side, Side::Request | Side::Handled)
+    })
+}
+
+/// Settles `Content-Encoding`. If the headers do not mention the coding of the body, `stays` decides about it.
+fn coded<'js>(
+    headers: &mut HeaderMap,
+    body: OutBody<'js>,
+    stays: impl FnOnce(&Coding, Side, &mut HeaderMap) -> bool,
+) -> OutBody<'js> {
+    let coding = match &body {
+        OutBody::Native(cursor) => cursor.coding(),
+        _ => None,
+    };
+    if coding.is_some() && coding == Coding::of(headers) {
+        set_mark(headers, false);
+        return body;
+    }
+    if is_marked(headers) {
+        headers.remove(CONTENT_ENCODING);
+    }
+    match (body, coding) {
+        (OutBody::Native(cursor), Some(coding)) => {
+            if headers.contains_key(CONTENT_ENCODING) || !stays(&coding, cursor.side(), headers) {
+                return OutBody::Decoded(cursor);
+            }
+            coding.declare(headers);
+            OutBody::Native(cursor)
+        }
+        (body, _) => body,
+    }
+}
+
+fn vary_by_coding(headers: &mut HeaderMap) {
+    let values = headers.get_all(VARY).iter();
+    let mut names = values.flat_map(|value| value.as_bytes().split(|b| *b == b','));
+    if !names.any(|name| name.trim_ascii().eq_ignore_ascii_case(b"accept-encoding")) {
+        drop(headers.try_append(VARY, HeaderValue::from_static("accept-encoding")));
+    }
+}
+
+/// Builds a response that a module has made or fetched.
+pub(super) fn response<'js>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    asked: &Asked,
+    mut status: StatusCode,
+    mut headers: HeaderMap,
+    mut body: OutBody<'js>,
+) -> Result<Response> {
+    let known = match &body {
+        _ if !status.is_success() => false,
+        OutBody::Bytes(bytes) => asked.has(vm, &mut headers, Some(bytes)),
+        OutBody::Stream(_) => asked.has(vm, &mut headers, None),
+        _ => false,
+    };
+    // The headers of a response to HEAD describe the body of GET. If a modifier has replaced that, they do not.
+    let described = asked.head
+        && match &body {
+            OutBody::Empty => true,
+            OutBody::Bytes(bytes) => bytes.is_empty() && asked.given.is_none(),
+            _ => false,
+        };
+    let mut length = None;
+    if described && !is_bodiless(status.as_u16()) {
+        let declared = headers.get(CONTENT_LENGTH);
+        length = declared.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        set_mark(&mut headers, false);
+    }
+    unframe(&mut headers);
+    if let Some(length) = length {
+        put(&mut headers, CONTENT_LENGTH, length.into());
+    }
+    if known && status == StatusCode::OK {
+        (status, body) = (StatusCode::NOT_MODIFIED, OutBody::Empty);
+    }
+    if status == StatusCode::SWITCHING_PROTOCOLS {
+        let protocol = Received::with(vm, |received| received.protocol.clone());
+        let wrong = || Exception::throw_range(ctx, "status 101 must come from an upstream");
+        upgrade(&mut headers, protocol.ok_or_else(wrong)?);
+    }
+    let body = coded(&mut headers, body, |coding, _, headers| {
+        vary_by_coding(headers);
+        coding.is_accepted(asked.accept_encoding.as_ref())
+    });
+    let mut response = Response::new(body.into_body(ctx, vm)?);
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
+    Ok(response)
+}

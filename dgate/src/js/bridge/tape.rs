@@ -1,0 +1,427 @@
+//! A native body with several readers: a message, its clones, and the gateway, which sends on what a hook has read.
+//!
+//! Each reader has a [`Cursor`]. The *tape* stores the frames between the first cursor and the last one, as they arrived,
+//! so the body keeps its length, its coding and its trailers. Stored frames count towards a [`Budget`]. A body that no
+//! module has read leaves the tape unchanged.
+
+use super::budget::{Budget, Share};
+use super::coding::Coding;
+use bytes::Bytes;
+use dgate_core::{Body, BoxError, Error, ErrorKind};
+use http::HeaderMap;
+use http_body::{Body as _, Frame, SizeHint};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+/// Where a body comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// The client's request on its way to the upstream.
+    Request,
+    /// The client's request in a request handler.
+    Handled,
+    /// `ctx.response`
+    Response,
+    /// The response to a `fetch`.
+    Fetched,
+    /// Bytes of the module.
+    Made,
+}
+
+struct Tape {
+    source: Source,
+    side: Side,
+    coding: Option<Coding>,
+    stored: VecDeque<Stored>,
+    /// The number of the first stored frame.
+    first: usize,
+    /// Number of cursors behind the last stored frame.
+    at_end: usize,
+    /// Bytes that the source has delivered.
+    length: u64,
+    /// Whether the body is stored from its start for a [`Spare`].
+    keep: bool,
+    /// Set when a module reads or clones the body.
+    share: Option<Share>,
+    /// The cursors that wait. The source wakes only the last one.
+    waiting: Vec<Waker>,
+}
+
+enum Source {
+    Open(Body),
+    Ended,
+    Failed(ErrorKind),
+}
+
+struct Stored {
+    frame: Result<Bytes, Box<HeaderMap>>,
+    /// Number of cursors that read this frame next.
+    cursors: usize,
+    counted: usize,
+}
+
+impl Tape {
+    /// The number of cursors at a position. `None` if the frame was dropped.
+    fn cursors(&mut self, at: usize) -> Option<&mut usize> {
+        Some(match self.stored.get_mut(at.checked_sub(self.first)?) {
+            Some(stored) => &mut stored.cursors,
+            None => &mut self.at_end,
+        })
+    }
+
+    fn enter(&mut self, at: usize) {
+        if let Some(cursors) = self.cursors(at) {
+            *cursors += 1;
+        }
+    }
+
+    fn leave(&mut self, at: usize) {
+        if let Some(cursors) = self.cursors(at) {
+            *cursors = cursors.saturating_sub(1);
+        }
+        self.trim();
+    }
+
+    /// Drops the frames that no reader needs.
+    fn trim(&mut self) {
+        while !self.keep && self.stored.front().is_some_and(|s| s.cursors == 0) {
+            self.drop_first();
+        }
+    }
+
+    fn drop_first(&mut self) {
+        if let Some(stored) = self.stored.pop_front() {
+            self.first += 1;
+            if let Some(share) = &mut self.share {
+                share.subtract(stored.counted);
+            }
+        }
+    }
+
+    fn release(&mut self) {
+        self.keep = false;
+        self.trim();
+    }
+
+    fn wake(&mut self) {
+        self.waiting.drain(..).for_each(Waker::wake);
+    }
+
+    /// Checks the budget before the next frame. A body that is being `sent` has priority over slower readers.
+    fn make_room(&mut self, sent: bool) -> Result<(), Error> {
+        // A module may stream a body of any size, so the copy for the spare is given up early.
+        let only_spare = self.stored.front().is_some_and(|s| s.cursors == 0);
+        if only_spare && self.share.as_ref().is_some_and(Share::is_tight) {
+            self.release();
+        }
+        while !self.stored.is_empty()
+            && let Some(Err(error)) = self.share.as_ref().map(|share| share.check(0))
+        {
+            if !sent {
+                return Err(error);
+            }
+            self.drop_first();
+            self.release();
+        }
+        Ok(())
+    }
+
+    /// Stores the next frame of the source, unless it has ended.
+    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        let body = match &mut self.source {
+            Source::Open(body) => body,
+            Source::Ended => return Poll::Ready(Ok(())),
+            Source::Failed(kind) => return Poll::Ready(Err(Error::new(*kind).into())),
+        };
+        self.waiting.retain(|waker| !waker.will_wake(cx.waker()));
+        let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
+            self.waiting.push(cx.waker().clone());
+            return Poll::Pending;
+        };
+        if frame.is_none() || body.is_end_stream() {
+            self.source = Source::Ended;
+        }
+        self.wake();
+        match frame {
+            None => {}
+            Some(Ok(frame)) => self.store(frame),
+            Some(Err(error)) => {
+                self.source = Source::Failed(ErrorKind::of(&error).unwrap_or(ErrorKind::Internal));
+                return Poll::Ready(Err(error.into_inner()));
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn store(&mut self, frame: Frame<Bytes>) {
+        let stays = self.keep || self.at_end > 1 || !self.stored.is_empty();
+        let frame = match frame.into_data() {
+            // A chunk of one byte can hold a whole buffer of the connection.
+            Ok(data) if stays && !self.has_ended() => Ok(Bytes::copy_from_slice(&data)),
+            Ok(data) => Ok(data),
+            Err(other) => Err(Box::new(other.into_trailers().unwrap_or_default())),
+        };
+        let length = frame.as_ref().map_or(0, Bytes::len);
+        self.length += length as u64;
+        let mut counted = 0;
+        if let Some(share) = &mut self.share {
+            counted = length + size_of::<Stored>();
+            share.add(counted);
+        }
+        self.stored.push_back(Stored {
+            frame,
+            cursors: std::mem::take(&mut self.at_end),
+            counted,
+        });
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.source, Source::Ended)
+    }
+}
+
+/// One reader of a native body. A clone continues at the same position.
+pub(crate) struct Cursor {
+    tape: Arc<Mutex<Tape>>,
+    /// The number of the next frame.
+    at: usize,
+    /// Bytes before that frame.
+    offset: u64,
+    /// Whether the reader has left the engine.
+    sent: bool,
+}
+
+impl Cursor {
+    fn on(source: Source, side: Side) -> Self {
+        Self::start(Arc::new(Mutex::new(Tape {
+            source,
+            side,
+            coding: None,
+            stored: VecDeque::new(),
+            first: 0,
+            at_end: 1,
+            length: 0,
+            keep: !matches!(side, Side::Fetched | Side::Made),
+            share: None,
+            waiting: Vec::new(),
+        })))
+    }
+
+    /// A cursor that the tape already counts.
+    fn start(tape: Arc<Mutex<Tape>>) -> Self {
+        Self {
+            tape,
+            at: 0,
+            offset: 0,
+            sent: false,
+        }
+    }
+
+    /// The body of a response to `fetch`. `None` if it is empty.
+    pub(super) fn fetched(body: Body) -> Option<Self> {
+        (!body.is_end_stream()).then(|| Self::on(Source::Open(body), Side::Fetched))
+    }
+
+    /// Bytes of the module, which its engine counts.
+    pub(super) fn made(bytes: Bytes) -> Self {
+        let cursor = Self::on(Source::Ended, Side::Made);
+        cursor.tape.lock().store(Frame::data(bytes));
+        cursor
+    }
+
+    pub(super) fn side(&self) -> Side {
+        self.tape.lock().side
+    }
+
+    pub(super) fn coding(&self) -> Option<Coding> {
+        self.tape.lock().coding.clone()
+    }
+
+    pub(super) fn set_coding(&self, coding: Coding) {
+        self.tape.lock().coding = Some(coding);
+    }
+
+    /// Allows the tape to store frames. Call this before the body is read or cloned.
+    pub(super) fn count(&self, budget: &Budget) {
+        self.tape.lock().share.get_or_insert_with(|| budget.share());
+    }
+
+    /// The stored bytes that count towards the budget.
+    pub(super) fn counted(&self) -> usize {
+        self.tape.lock().share.as_ref().map_or(0, Share::size)
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        Origin(Arc::downgrade(&self.tape))
+    }
+
+    /// The whole body, if it is stored and has no trailers.
+    pub(super) fn bytes(&self) -> Option<Bytes> {
+        let tape = self.tape.lock();
+        if !tape.has_ended() || tape.first > 0 {
+            return None;
+        }
+        if tape.stored.len() == 1 {
+            return tape.stored.front()?.frame.as_ref().ok().cloned();
+        }
+        let chunks = tape.stored.iter().map(|s| s.frame.as_deref().ok());
+        Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat().into())
+    }
+
+    /// The decoded body for the module.
+    pub(super) fn read(self) -> Body {
+        self.decoding(Body::new)
+    }
+
+    /// The decoded body for a receiver outside the engine.
+    pub(super) fn into_decoded(self) -> Body {
+        self.decoding(Self::into_body)
+    }
+
+    fn decoding(self, body: impl FnOnce(Self) -> Body) -> Body {
+        let Some(coding) = self.coding() else {
+            return body(self);
+        };
+        // Only clients are limited, because a module chooses its upstreams.
+        let windows = self.tape.lock().share.as_ref().map(Share::windows);
+        let (invalid, windows) = match self.side() {
+            Side::Request | Side::Handled => (ErrorKind::BadRequest, windows),
+            _ => (ErrorKind::UpstreamProtocol, None),
+        };
+        coding.decode(body(self), invalid, windows)
+    }
+
+    /// The body as it arrived, for a receiver outside the engine.
+    pub(super) fn into_body(mut self) -> Body {
+        let mut tape = self.tape.lock();
+        if tape.share.is_none()
+            && let Source::Open(body) = &mut tape.source
+        {
+            let body = std::mem::take(body);
+            (tape.source, tape.keep) = (Source::Failed(ErrorKind::Module), false);
+            return body;
+        }
+        drop(tape);
+        self.sent = true;
+        Body::new(self)
+    }
+}
+
+impl Clone for Cursor {
+    fn clone(&self) -> Self {
+        self.tape.lock().enter(self.at);
+        Self {
+            tape: self.tape.clone(),
+            ..*self
+        }
+    }
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        let mut tape = self.tape.lock();
+        tape.leave(self.at);
+        tape.wake();
+    }
+}
+
+impl http_body::Body for Cursor {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        let mut tape = this.tape.lock();
+        if this.at == tape.first + tape.stored.len() && !tape.has_ended() {
+            tape.make_room(this.sent)?;
+            std::task::ready!(tape.poll_source(cx))?;
+        }
+        let Some(index) = this.at.checked_sub(tape.first) else {
+            let cause = "the unread part of a cloned body exceeded `limits.memory`";
+            let error = Error::new(ErrorKind::ModuleLimit).with_cause(cause);
+            return Poll::Ready(Some(Err(error.into())));
+        };
+        let frame = match tape.stored.get(index).map(|stored| stored.frame.clone()) {
+            None => return Poll::Ready(None),
+            Some(Ok(data)) => {
+                this.offset += data.len() as u64;
+                Frame::data(data)
+            }
+            Some(Err(trailers)) => Frame::trailers(*trailers),
+        };
+        tape.enter(this.at + 1);
+        tape.leave(this.at);
+        this.at += 1;
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let tape = self.tape.lock();
+        tape.has_ended() && self.at == tape.first + tape.stored.len()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let tape = self.tape.lock();
+        let rest = match &tape.source {
+            Source::Open(body) => body.size_hint().exact(),
+            // HTTP/1.1 can send trailers only without a length.
+            Source::Ended if tape.stored.back().is_none_or(|s| s.frame.is_ok()) => Some(0),
+            _ => None,
+        };
+        let all = rest.and_then(|rest| rest.checked_add(tape.length - self.offset));
+        all.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+/// The start of a body. It holds no data, so that a request in a global does not hold its body after the hook.
+#[derive(Clone, Default)]
+pub(super) struct Origin(Weak<Mutex<Tape>>);
+
+impl Origin {
+    /// A new reader of the whole body, while a [`Spare`] keeps it.
+    pub(super) fn rewind(&self) -> Option<Cursor> {
+        let shared = self.0.upgrade()?;
+        let mut tape = shared.lock();
+        if !tape.keep {
+            return None;
+        }
+        tape.enter(0);
+        drop(tape);
+        Some(Cursor::start(shared))
+    }
+}
+
+/// Keeps what a hook reads from a body of the gateway, until the hook has ended.
+pub(crate) struct Spare(Option<Arc<Mutex<Tape>>>);
+
+impl Spare {
+    /// The cursor for JavaScript, unless the body is empty, and the spare.
+    pub(crate) fn of(body: Body, side: Side) -> (Option<Cursor>, Self) {
+        let cursor = (!body.is_end_stream()).then(|| Cursor::on(Source::Open(body), side));
+        let spare = Self(cursor.as_ref().map(|cursor| cursor.tape.clone()));
+        (cursor, spare)
+    }
+
+    /// The whole body, if it is still available.
+    pub(crate) fn take(self) -> Option<Body> {
+        match &self.0 {
+            None => Some(Body::empty()),
+            Some(tape) if matches!(tape.lock().source, Source::Failed(_)) => None,
+            Some(tape) => Origin(Arc::downgrade(tape)).rewind().map(Cursor::into_body),
+        }
+    }
+}
+
+impl Drop for Spare {
+    fn drop(&mut self) {
+        if let Some(tape) = &self.0 {
+            tape.lock().release();
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Reads a whole native body for `text()`, `json()`, `arrayBuffer()` and `bytes()`.
+
+use super::budget::Budget;
+use super::tape::Cursor;
+use super::text::decoded;
+use crate::js::operation::{Fail, Outcome};
+use bytes::{Bytes, BytesMut};
+use dgate_core::Error;
+use dgate_core::layer::body_limit::check_buffered;
+use http_body::Body as _;
+use http_body_util::BodyExt;
+
+/// The result type of `text()` and the other reading methods.
+#[derive(Clone, Copy)]
+pub(crate) enum How {
+    Text,
+    Json,
+    Buffer,
+    Bytes,
+}
+
+impl How {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Json => "json",
+            Self::Buffer => "arrayBuffer",
+            Self::Bytes => "bytes",
+        }
+    }
+}
+
+/// Reads and decodes a whole body of at most `limit` bytes within the budget.
+pub(super) async fn collect(
+    mut cursor: Cursor,
+    budget: Budget,
+    limit: u64,
+) -> Result<Bytes, Error> {
+    check_buffered(cursor.size_hint().lower(), limit)?;
+    cursor.count(&budget);
+    // While this cursor exists, the tape stores and counts the frames.
+    let start = cursor.clone();
+    let mut share = None;
+    if cursor.coding().is_some() {
+        share = Some(budget.share());
+    } else {
+        let mut length = 0;
+        while let Some(frame) = cursor.frame().await {
+            let frame = frame.map_err(Error::classify)?;
+            length += frame.data_ref().map_or(0, |data| data.len() as u64);
+            check_buffered(length, limit)?;
+        }
+        if let Some(bytes) = start.bytes() {
+            return Ok(bytes);
+        }
+        cursor = start.clone();
+    }
+    let (mut body, mut all) = (cursor.read(), BytesMut::new());
+    while !body.is_end_stream()
+        && let Some(frame) = body.frame().await
+    {
+        let frame = frame.map_err(|e| Error::classify(e.into()))?;
+        let data = frame.into_data().unwrap_or_default();
+        if let Some(share) = &mut share {
+            share.add(data.len());
+            share.check(start.counted())?;
+        }
+        check_buffered((all.len() + data.len()) as u64, limit)?;
+        all.extend_from_slice(&data);
+    }
+    Ok(all.freeze())
+}
+
+pub(super) fn failed(error: &Error) -> Fail {
+    Fail {
+        code: Some(error.code()),
+        ..Fail::type_error(format!("reading the body failed: {}", error.detail()))
+    }
+}
+
+pub(super) fn outcome(how: How, bytes: Bytes) -> Outcome {
+    match how {
+        How::Text => Outcome::Text(decoded(&bytes).into_owned()),
+        How::Json => Outcome::Json(bytes),
+        How::Buffer => Outcome::Buffer(bytes),
+        How::Bytes => Outcome::Bytes(bytes),
+    }
+}

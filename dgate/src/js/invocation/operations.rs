@@ -1,0 +1,60 @@
+//! The set of operations that an invocation polls.
+
+use crate::js::operation::{Outcome, Started};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+/// The operations of an invocation. Usually there is one at a time, which has its own field. A set wakes its task
+/// needlessly after it has polled everything, and the whole request would be polled once more.
+#[derive(Default)]
+pub(super) struct Operations {
+    one: Option<Started>,
+    others: Option<FuturesUnordered<Started>>,
+}
+
+impl Operations {
+    pub(super) fn push(&mut self, started: Started) {
+        match &self.one {
+            None => self.one = Some(started),
+            Some(_) => self.others.get_or_insert_default().push(started),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        let others = self.others.as_ref().map_or(0, FuturesUnordered::len);
+        usize::from(self.one.is_some()) + others
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        let others = self.others.iter().flatten();
+        self.one.iter().chain(others).map(|started| started.id)
+    }
+
+    /// The next finished operation.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(u64, Outcome)> {
+        if let Some(one) = &mut self.one
+            && let Poll::Ready(end) = Pin::new(one).poll(cx)
+        {
+            self.one = None;
+            return Poll::Ready(end);
+        }
+        match &mut self.others {
+            Some(others) => match others.poll_next_unpin(cx) {
+                Poll::Ready(Some(end)) => Poll::Ready(end),
+                _ => Poll::Pending,
+            },
+            None => Poll::Pending,
+        }
+    }
+}
+
+/// Sorts timers of 0 ms by the order in which they were set, because the runtime wakes the last one first.
+pub(super) fn in_turn(ended: &mut [(u64, Outcome)]) {
+    let turns = |end: &&mut (u64, Outcome)| matches!(end.1, Outcome::Turn);
+    let mut ids: Vec<u64> = ended.iter_mut().filter(turns).map(|end| end.0).collect();
+    ids.sort_unstable();
+    for (end, id) in ended.iter_mut().filter(turns).zip(ids) {
+        end.0 = id;
+    }
+}

@@ -1,0 +1,70 @@
+//! Entries that wait for their turn, and run on another thread if they are expected to be long. [`turns`] decides that.
+
+use super::{Convert, Invocation, Stage, Start};
+use crate::js::operation::Outcome;
+use crate::js::slot::Failure;
+use crate::js::turns::{self, LARGE, Turn};
+use crate::js::vm::Vm;
+use dgate_core::upstream::{enter_worker, worker};
+use rquickjs::{Ctx, Value};
+
+impl Invocation {
+    /// Like [`Self::run`], with the turn for the first entry.
+    pub(in crate::js) async fn run_in_turn<T: Send + 'static>(
+        &mut self,
+        turn: Turn,
+        begin: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>
+        + Send
+        + 'static,
+        convert: impl Convert<T>,
+    ) -> Result<T, Failure> {
+        match self
+            .with_turn(turn, move |this| this.start(begin, convert))
+            .await?
+        {
+            Start::Ended(result) => result,
+            Start::Waits(convert) => self.wait(convert).await,
+        }
+    }
+
+    /// Waits for a turn, and runs an entry.
+    pub(super) async fn queue<R: Send + 'static>(
+        &mut self,
+        entry: impl FnOnce(&mut Self) -> R + Send + 'static,
+    ) -> Result<R, Failure> {
+        let turn = self.slot.turns.take().await;
+        self.with_turn(turn, entry).await
+    }
+
+    /// Whether the next entry leaves this thread because of the size of its data.
+    pub(super) fn brings_much(&self) -> bool {
+        let large = |(_, outcome): &(u64, Outcome)| match outcome {
+            Outcome::Json(bytes) => bytes.len() >= LARGE,
+            Outcome::Text(text) => text.len() >= LARGE,
+            _ => false,
+        };
+        self.ended.iter().any(large) && turns::on_worker()
+    }
+
+    async fn with_turn<R: Send + 'static>(
+        &mut self,
+        turn: Turn,
+        entry: impl FnOnce(&mut Self) -> R + Send + 'static,
+    ) -> Result<R, Failure> {
+        if !self.slot.turns.moves() && !self.brings_much() {
+            return Ok(entry(self));
+        }
+        // The whole invocation moves. If the client disconnects, it is dropped after the entry, before the turn.
+        let stage = std::mem::replace(&mut self.stage, Stage::Moved);
+        let (mut moved, index) = (self.take(stage), worker());
+        let ended = tokio::task::spawn_blocking(move || {
+            // The thread belongs to the runtime of this worker.
+            enter_worker(index);
+            let result = entry(&mut moved);
+            (moved, result, turn)
+        });
+        let (moved, result, _turn) = ended.await.map_err(|e| Failure::Broken(e.to_string()))?;
+        *self = moved;
+        Ok(result)
+    }
+}

@@ -1,0 +1,74 @@
+//! When slots are created, shared and freed.
+
+use super::{answer, compiled, exchange, module};
+use crate::js::{Engine, JsModule, Source};
+use dgate_core::units::Size;
+use std::sync::Arc;
+use std::time::Duration;
+
+const HELLO: &str = "export const requestHandler = () => 'fine';";
+
+#[tokio::test]
+async fn threads_share_idle_slots_and_spare_ones_are_freed() {
+    let module = compiled(&module(HELLO));
+    let group = &module.0.group;
+    let slot = async |thread| group.place_of_thread(thread).slot().await.unwrap();
+    let (one, two) = (slot(0).await, slot(1).await);
+    assert!(!Arc::ptr_eq(&one, &two));
+    group.sweep(Duration::from_secs(10));
+    assert_eq!(group.slots(), 2);
+    // The thread that creates a slot holds it for a moment.
+    while Arc::strong_count(&one) + Arc::strong_count(&two) > 4 {
+        tokio::task::yield_now().await;
+    }
+    drop((one, two));
+    for thread in [2, 3, 0] {
+        slot(thread).await;
+    }
+    assert!(group.slots() <= 2);
+    group.sweep(Duration::from_secs(10));
+    assert_eq!(group.slots(), 1);
+}
+
+#[tokio::test]
+async fn a_slot_stays_with_its_worker_between_the_hooks_of_a_request() {
+    let module = compiled(&module(format!(
+        "{HELLO} export const responseModifier = () => {{}};"
+    )));
+    let (group, request) = (&module.0.group, exchange());
+    let first = Arc::downgrade(&group.place_for(&request).slot().await.unwrap());
+    let _other = group.place_of_thread(0).slot().await.unwrap();
+    group.sweep(Duration::from_secs(3600));
+    let second = group.place_for(&request).slot().await.unwrap();
+    assert_eq!(first.as_ptr(), Arc::as_ptr(&second));
+}
+
+#[tokio::test]
+async fn among_many_modules_only_used_ones_have_a_slot() {
+    let _many: Vec<_> = (0..32)
+        .map(|_| compiled(&module(HELLO)).0.group.fresh())
+        .collect();
+    let (engine, module) = (Engine::new(), &module(HELLO));
+    let source = |revision| [Source { module, revision }];
+    let old = engine.compile("default", &source(1), None).unwrap();
+    let used = old.get("test").unwrap();
+    assert_eq!(used.0.group.slots(), 0);
+    assert_eq!(answer(&used).await.unwrap(), "fine");
+    let new = engine.compile("default", &source(2), Some(&old)).unwrap();
+    let changed = new.get("test").unwrap();
+    assert_eq!(changed.0.group.slots(), 1);
+    changed.0.group.sweep(Duration::from_secs(60));
+    assert_eq!(changed.0.group.slots(), 0);
+    assert_eq!(answer(&changed).await.unwrap(), "fine");
+}
+
+#[test]
+fn a_module_that_does_not_fit_into_its_memory_is_an_error() {
+    let functions = "(a) => [a, 'text'],".repeat(4000);
+    let mut module = module(format!("export const all = [{functions}];"));
+    for kib in [0, 1, 64, 300, 600] {
+        module.limits.memory = Some(Size::kib(kib));
+        let error = JsModule::compile("test", std::slice::from_ref(&module)).unwrap_err();
+        assert!(error.to_string().contains("`memory`"), "{kib}: {error}");
+    }
+}

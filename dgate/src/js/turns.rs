@@ -1,0 +1,92 @@
+//! Decides which entries leave their worker, and queues the other entries of the slot in the meantime.
+//!
+//! A running entry cannot change its thread, so the decision comes first: an entry moves if it brings much data, or if
+//! a recent entry of its slot took long. It runs in the same engine as on the worker, so modules see no difference.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// The CPU time of a long entry. Moving an entry costs about a hundredth of this.
+const LONG: Duration = Duration::from_millis(5);
+
+/// Number of entries that move after a long one.
+const FOLLOWING: u32 = 8;
+
+/// The size of data from which an entry is expected to be long, in bytes.
+pub(super) const LARGE: usize = 256 * 1024;
+
+thread_local! { static WORKER: Cell<bool> = const { Cell::new(false) }; }
+
+/// Lets long entries leave this thread. It must be a worker that has its slots to itself.
+pub(crate) fn enter_worker() {
+    WORKER.set(true);
+}
+
+/// Whether long entries leave this thread.
+pub(super) fn on_worker() -> bool {
+    WORKER.get()
+}
+
+/// The queue of a slot.
+#[derive(Default)]
+pub(super) struct Turns {
+    /// Number of entries that have the turn or wait for it. While it is 0, the worker enters the slot directly.
+    queued: AtomicU32,
+    /// Number of further entries that are expected to be long.
+    long: AtomicU32,
+    order: Arc<Mutex<()>>,
+}
+
+/// The right to enter a slot.
+pub(super) struct Turn {
+    turns: Arc<Turns>,
+    held: Option<OwnedMutexGuard<()>>,
+}
+
+impl Turns {
+    /// Whether another thread may be in the slot, so that entering it would block.
+    pub(super) fn is_taken(&self) -> bool {
+        self.queued.load(Relaxed) > 0
+    }
+
+    /// Whether the next entry leaves this thread.
+    pub(super) fn moves(&self) -> bool {
+        self.long.load(Relaxed) > 0 && on_worker()
+    }
+
+    /// Whether the next entry needs a [`Turn`].
+    pub(super) fn is_needed(&self) -> bool {
+        self.is_taken() || self.moves()
+    }
+
+    /// Records the CPU time of an entry.
+    pub(super) fn record(&self, spent: Duration) {
+        let long = match spent > LONG {
+            true => FOLLOWING,
+            false => self.long.load(Relaxed).saturating_sub(1),
+        };
+        self.long.store(long, Relaxed);
+    }
+
+    /// Waits until all earlier entries have ended.
+    pub(super) async fn take(self: &Arc<Self>) -> Turn {
+        self.queued.fetch_add(1, Relaxed);
+        // Created first, so that a cancelled wait leaves the queue.
+        let mut turn = Turn {
+            turns: self.clone(),
+            held: None,
+        };
+        turn.held = Some(self.order.clone().lock_owned().await);
+        turn
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.turns.queued.fetch_sub(1, Relaxed);
+        drop(self.held.take());
+    }
+}

@@ -1,0 +1,173 @@
+//! Writes a changeset as one batch: resources, documents, its revision, and the counters.
+
+use super::documents::Writes;
+use super::record::Record;
+use super::revisions::Noted;
+use super::sources::Sources;
+use super::{
+    Applied, Ledger, LedgerError, Planned, Rejection, Revision, Unreadable, layout, to_bytes,
+};
+use crate::resource::{Key, Kind, State};
+use crate::store::Batch;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl Ledger {
+    /// Commits a change that was planned on [`Self::committed`]. A dry run only checks it. Configuration changes must
+    /// be committed one at a time, but documents may be written at any time.
+    ///
+    /// # Errors
+    /// Invalid documents, and errors of the store.
+    pub(crate) fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
+        let mut inner = self.inner.lock();
+        let Planned {
+            entry,
+            next,
+            changes,
+            redeclared,
+            documents,
+            emptied,
+            warnings,
+            kept: mut told,
+            rollout,
+            ..
+        } = planned;
+        let kept = told.len();
+        told.extend(warnings);
+        let options = &entry.options;
+        let before = self.committed();
+        let index = entry.index.unwrap_or(inner.meta.applied + 1);
+        let after = next.map_or_else(|| before.clone(), Arc::new);
+        // In a cluster, the other nodes have their own files: `set_file` notes this one.
+        let file = options
+            .declaration
+            .as_ref()
+            .filter(|_| entry.position.is_none());
+        let file = file.map(|d| d.declares.clone());
+        let writes = Writes::new(self, &mut inner.validators, &after, entry.at, index);
+        let writes = writes.all(documents, &emptied, options)?;
+        let configured = changes.len();
+        let mut applied = Applied {
+            revision: after.revision(),
+            changes,
+            state: after.clone(),
+            document: writes.document(),
+            warnings: told,
+            kept,
+        };
+        applied.changes.extend(writes.changes());
+        let file = file.filter(|new| *new != inner.file || inner.meta.former_file.is_some());
+        let nothing = applied.changes.is_empty()
+            && redeclared.is_empty()
+            && file.is_none()
+            && rollout.is_none();
+        if options.dry_run || (nothing && entry.index.is_none()) {
+            return Ok(Applied {
+                revision: before.revision(),
+                state: before,
+                ..applied
+            });
+        }
+        let mut batch = Batch::new();
+        let mut sources = Sources::new(&*self.store);
+        let mut meta = inner.meta.clone();
+        meta.applied = index;
+        if let Some(file) = &file {
+            super::file::write(&mut batch, &inner.file, file);
+            meta.former_file = None;
+        }
+        let changed = applied.changes[..configured]
+            .iter()
+            .map(|change| &change.key);
+        let mut written: BTreeSet<&Key> = changed.chain(&redeclared).collect();
+        let first = Key::namespace("default");
+        if configured > 0 && before.revision() == 0 && after.get(&first).is_some() {
+            // The gateway itself created this namespace, so no changeset contains it.
+            written.insert(&first);
+        }
+        for key in written {
+            self.write_resource(&mut batch, &mut sources, key, &after)?;
+        }
+        if configured > 0 {
+            let changes = applied.changes[..configured].to_vec();
+            let revision = Revision {
+                id: after.revision(),
+                created_at: entry.at,
+                author: entry.change.author,
+                message: entry.change.message,
+                state_hash: after.hash(),
+                rollout,
+                change_count: changes.len(),
+                changes,
+            };
+            let noted = Noted {
+                revision: &revision,
+                before: &before,
+                after: &after,
+                revoked: &options.revoked,
+            };
+            meta.revision = revision.id;
+            meta.oldest = self.note(&mut batch, &mut sources, &noted, meta.oldest)?;
+        }
+        self.write_rollouts(&mut batch, &before, &after);
+        writes.write(&mut batch);
+        self.sweep(&mut batch, &writes, entry.at)?;
+        sources.write(&mut batch)?;
+        batch.put(layout::META, to_bytes(&meta));
+        if let Some(position) = entry.position {
+            batch.put(layout::POSITION, position);
+        }
+        self.store.write(batch)?;
+        // Removes the validators of deleted and changed collections.
+        inner.validators.retain(|key, (made_of, _)| {
+            after.get(key).is_some_and(|now| Arc::ptr_eq(now, made_of))
+        });
+        self.committed.store(after);
+        inner.meta = meta;
+        if let Some(file) = file {
+            inner.file = file;
+        }
+        Ok(applied)
+    }
+
+    /// Records a rejected changeset as applied. It changed nothing.
+    pub(super) fn pass(&self, index: u64, position: Option<Vec<u8>>) -> Result<(), Rejection> {
+        let mut inner = self.inner.lock();
+        let mut meta = inner.meta.clone();
+        meta.applied = index;
+        let mut batch = Batch::new();
+        batch.put(layout::META, to_bytes(&meta));
+        if let Some(position) = position {
+            batch.put(layout::POSITION, position);
+        }
+        self.store.write(batch)?;
+        inner.meta = meta;
+        Ok(())
+    }
+
+    fn write_resource(
+        &self,
+        batch: &mut Batch,
+        sources: &mut Sources<'_>,
+        key: &Key,
+        after: &State,
+    ) -> Result<(), LedgerError> {
+        let at = layout::resource(key);
+        if key.kind == Kind::Module
+            && let Some(bytes) = self.store.get(&at)?
+        {
+            let old: Record =
+                serde_json::from_slice(&bytes).map_err(|e| Unreadable::new(key, e))?;
+            sources.release(&old);
+        }
+        match after.get(key) {
+            Some(stored) => {
+                let mut record = self.codec.record(stored);
+                sources.take_out(&mut record);
+                batch.put(at, to_bytes(&record))
+            }
+            None => batch.delete(at),
+        };
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! Errors while reading or writing the stored state.
+
+use super::record::FORMAT;
+use crate::store::StoreError;
+
+/// Why the stored state cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LedgerError {
+    /// The store reported an error.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A record is damaged, or was sealed with a key that is missing.
+    #[error(
+        "{0}; nothing was changed: put back what is missing, or start with another storage.path and restore a backup"
+    )]
+    Unreadable(#[from] Unreadable),
+    /// The state was written in an unsupported format.
+    #[error(
+        "the stored state has format {found}, and this release reads formats 1 to {FORMAT}: start the release that wrote it, `dgate export`, and apply the export with this one on an empty storage.path"
+    )]
+    Format {
+        /// The format of the stored state.
+        found: u32,
+    },
+    /// The operating system provides no random numbers.
+    #[error("cannot get random numbers: {0}")]
+    Random(String),
+}
+
+/// Why a record cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("the stored {what} cannot be read: {reason}")]
+pub struct Unreadable {
+    what: String,
+    reason: String,
+}
+
+impl Unreadable {
+    pub(super) fn new(what: impl ToString, reason: impl ToString) -> Self {
+        Self {
+            what: what.to_string(),
+            reason: reason.to_string(),
+        }
+    }
+}

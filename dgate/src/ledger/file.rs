@@ -1,0 +1,69 @@
+//! The declarations of this node's configuration file, as digests. They show what has changed in the file since it was
+//! last applied. Resources contain digests too, and those are the same on all nodes.
+
+use super::{Ledger, LedgerError, Unreadable, layout, to_bytes};
+use crate::resource::{FileDigest, Key};
+use crate::store::Batch;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The declarations of the configuration file that belong to a changeset.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Declaration {
+    /// All resources and documents in the file.
+    pub(crate) declares: Arc<BTreeMap<Key, FileDigest>>,
+    /// Resources that the file no longer declares. They are deleted unless something else needs them.
+    pub(crate) dropped: Vec<Key>,
+}
+
+/// The data that format 1 stored about a configuration file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FormerFile {
+    /// A keyed digest of the resources in the file.
+    pub(crate) digest: String,
+    /// The namespaces in the file.
+    pub(crate) namespaces: Vec<String>,
+}
+
+impl Ledger {
+    /// The digests of the configuration file that was last applied on this node.
+    pub(crate) fn file(&self) -> Arc<BTreeMap<Key, FileDigest>> {
+        self.inner.lock().file.clone()
+    }
+
+    /// Set until the configuration file is applied for the first time after an upgrade from format 1.
+    pub(crate) fn former_file(&self) -> Option<FormerFile> {
+        self.inner.lock().meta.former_file.clone()
+    }
+
+    pub(super) fn load_file(&self) -> Result<(), LedgerError> {
+        let mut file = BTreeMap::new();
+        self.scan(layout::FILE.as_bytes(), &mut |at, bytes| {
+            let unreadable = |why: String| Unreadable::new("list of the configuration file", why);
+            let key = layout::file_key(at)
+                .ok_or_else(|| unreadable("a key has an unknown format".to_owned()))?;
+            let digest = serde_json::from_slice(bytes).map_err(|e| unreadable(e.to_string()))?;
+            file.insert(key, digest);
+            Ok(())
+        })?;
+        self.inner.lock().file = Arc::new(file);
+        Ok(())
+    }
+}
+
+/// Writes the differences between two lists.
+pub(super) fn write(
+    batch: &mut Batch,
+    before: &BTreeMap<Key, FileDigest>,
+    after: &BTreeMap<Key, FileDigest>,
+) {
+    for key in before.keys().filter(|key| !after.contains_key(*key)) {
+        batch.delete(layout::file(key));
+    }
+    for (key, digest) in after {
+        if before.get(key) != Some(digest) {
+            batch.put(layout::file(key), to_bytes(digest));
+        }
+    }
+}

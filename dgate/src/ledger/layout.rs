@@ -1,0 +1,156 @@
+//! The keys in the store. `NUL` separates their parts, because names and ids do not contain it. Numbers are big-endian,
+//! so that keys are sorted by number.
+
+use crate::resource::{Key, Kind};
+
+/// The format and the counters.
+pub(super) const META: &[u8] = b"meta";
+pub(super) const RESOURCES: &str = "resource/";
+pub(super) const REVISIONS: &str = "revision/";
+pub(super) const CHANGES: &str = "change/";
+const DOCUMENTS: &str = "document/";
+const EXPIRIES: &str = "expiry/";
+/// The declarations of this node's configuration file. Other nodes have no copy.
+pub(super) const FILE: &str = "file/";
+/// The position in the log of a cluster.
+pub(super) const POSITION: &[u8] = b"position";
+pub(super) const ROLLOUTS: &str = "rollout/";
+pub(super) const SOURCES: &str = "source/";
+const SOURCE_RECORDS: &str = "source_records/";
+
+pub(super) fn rollout(id: u64) -> String {
+    format!("{ROLLOUTS}{id:020}")
+}
+
+/// The text of a module source.
+pub(super) fn source(hash: &str) -> Vec<u8> {
+    [SOURCES, hash].concat().into_bytes()
+}
+
+/// The number of records that refer to a source.
+pub(super) fn source_records(hash: &str) -> Vec<u8> {
+    [SOURCE_RECORDS, hash].concat().into_bytes()
+}
+
+/// The prefixes of everything that the nodes of a cluster have in common.
+pub(super) fn replicated() -> [&'static [u8]; 8] {
+    let all = [
+        RESOURCES,
+        REVISIONS,
+        CHANGES,
+        DOCUMENTS,
+        EXPIRIES,
+        SOURCES,
+        SOURCE_RECORDS,
+        ROLLOUTS,
+    ];
+    all.map(str::as_bytes)
+}
+
+/// The digest of a resource or document in the configuration file.
+pub(super) fn file(key: &Key) -> Vec<u8> {
+    let declared = match key.kind {
+        Kind::Document => document(key),
+        _ => resource(key),
+    };
+    [FILE.as_bytes(), &declared].concat()
+}
+
+/// The inverse of [`file`].
+pub(super) fn file_key(text: &[u8]) -> Option<Key> {
+    let declared = text.strip_prefix(FILE.as_bytes())?;
+    resource_key(declared).or_else(|| document_key(declared))
+}
+
+pub(super) fn resource(key: &Key) -> Vec<u8> {
+    let (kind, namespace, name) = (key.kind.singular(), &key.namespace, &key.name);
+    format!("{RESOURCES}{kind}/{namespace}\0{name}").into_bytes()
+}
+
+/// The common prefix of all modules.
+pub(super) fn modules() -> Vec<u8> {
+    format!("{RESOURCES}{}/", Kind::Module.singular()).into_bytes()
+}
+
+/// The inverse of [`resource`].
+pub(super) fn resource_key(text: &[u8]) -> Option<Key> {
+    let text = std::str::from_utf8(text).ok()?.strip_prefix(RESOURCES)?;
+    let (kind, rest) = text.split_once('/')?;
+    let (namespace, name) = rest.split_once('\0')?;
+    Some(Key::new(Kind::parse(kind)?, namespace, name))
+}
+
+pub(super) fn revision(id: u64) -> Vec<u8> {
+    numbered(REVISIONS, &id.to_be_bytes())
+}
+
+/// The first key after all revisions.
+pub(super) fn revisions_end() -> Vec<u8> {
+    end_of(REVISIONS.as_bytes())
+}
+
+/// A change of a revision. The changes of revision `id` end before `change(id + 1, 0)`.
+pub(super) fn change(id: u64, at: u32) -> Vec<u8> {
+    let mut key = numbered(CHANGES, &id.to_be_bytes());
+    key.extend(at.to_be_bytes());
+    key
+}
+
+/// The first key after all changes.
+pub(super) fn changes_end() -> Vec<u8> {
+    end_of(CHANGES.as_bytes())
+}
+
+pub(super) fn document(key: &Key) -> Vec<u8> {
+    let (collection, id) = key.place();
+    format!("{DOCUMENTS}{}\0{collection}\0{id}", key.namespace).into_bytes()
+}
+
+/// The common prefix of all documents, or of those in a namespace or a collection.
+pub(super) fn documents(namespace: Option<&str>, collection: Option<&str>) -> Vec<u8> {
+    match (namespace, collection) {
+        (None, _) => DOCUMENTS.to_owned(),
+        (Some(namespace), None) => format!("{DOCUMENTS}{namespace}\0"),
+        (Some(namespace), Some(collection)) => format!("{DOCUMENTS}{namespace}\0{collection}\0"),
+    }
+    .into_bytes()
+}
+
+/// The inverse of [`document`].
+pub(super) fn document_key(text: &[u8]) -> Option<Key> {
+    let text = std::str::from_utf8(text).ok()?.strip_prefix(DOCUMENTS)?;
+    let mut parts = text.splitn(3, '\0');
+    Some(Key::document(parts.next()?, parts.next()?, parts.next()?))
+}
+
+/// Marks a document as expiring at this time, in milliseconds since 1970.
+pub(super) fn expiry(at: u64, document: &Key) -> Vec<u8> {
+    let mut key = numbered(EXPIRIES, &at.to_be_bytes());
+    key.extend(self::document(document));
+    key
+}
+
+/// The range of all expiries up to a time (inclusive).
+pub(super) fn expiries_until(at: u64) -> (Vec<u8>, Vec<u8>) {
+    let end = numbered(EXPIRIES, &at.saturating_add(1).to_be_bytes());
+    (EXPIRIES.as_bytes().to_vec(), end)
+}
+
+/// The document of an expiry.
+pub(super) fn expiring(text: &[u8]) -> Option<Key> {
+    document_key(text.get(EXPIRIES.len() + 8..)?)
+}
+
+/// The first key after all keys with this prefix.
+pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    if let Some(last) = end.last_mut() {
+        // Prefixes end with `/`, `NUL` or UTF-8, so the last byte is never 0xff.
+        *last += 1;
+    }
+    end
+}
+
+fn numbered(prefix: &str, number: &[u8]) -> Vec<u8> {
+    [prefix.as_bytes(), number].concat()
+}

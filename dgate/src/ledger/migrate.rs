@@ -1,0 +1,89 @@
+//! Migrates a store with an older format.
+//!
+//! Format 1 stores the source of a module in each record of that module, including those in the history. The migration
+//! first converts the history in pages. Then one batch replaces the modules and the format number. If it is interrupted,
+//! the store still has format 1, and the next start continues.
+
+use super::record::{FORMAT, Record};
+use super::revisions::ChangeRecord;
+use super::sources::Sources;
+use super::{Ledger, LedgerError, layout, to_bytes};
+use crate::store::Batch;
+
+/// Maximum size in bytes of the records that are read before their sources are written. The history may not fit into
+/// memory.
+const PAGE: usize = 16 << 20;
+
+impl Ledger {
+    pub(super) fn migrate(&self) -> Result<(), LedgerError> {
+        let mut meta = self.inner.lock().meta.clone();
+        if meta.format == FORMAT {
+            return Ok(());
+        }
+        // With a wrong key, the migrated store would be unreadable for older releases too.
+        self.digest_key(&meta)?;
+        tracing::info!(
+            from = meta.format,
+            to = FORMAT,
+            "migrating the storage to the format of this release"
+        );
+        // The history may be larger than the memory, so it is converted in pages. Records that have their source apart
+        // already are left alone.
+        let (mut from, end) = (layout::change(0, 0), layout::changes_end());
+        loop {
+            let mut sources = Sources::new(&*self.store);
+            let (mut batch, mut bytes, mut next) = (Batch::new(), 0, None);
+            self.store.scan(&from, Some(&end), &mut |key, record| {
+                if bytes > PAGE {
+                    next = Some(key.to_vec());
+                    return false;
+                }
+                bytes += record.len();
+                if let Some(anew) = of_change(record, &mut sources) {
+                    batch.put(key, anew);
+                }
+                true
+            })?;
+            sources.write(&mut batch)?;
+            if !batch.is_empty() {
+                self.store.write(batch)?;
+            }
+            match next {
+                Some(next) => from = next,
+                None => break,
+            }
+        }
+        let (mut sources, mut batch) = (Sources::new(&*self.store), Batch::new());
+        let modules = layout::modules();
+        self.scan(&modules, &mut |key, record| {
+            if let Some(anew) = of_module(record, &mut sources) {
+                batch.put(key, anew);
+            }
+            Ok(())
+        })?;
+        sources.write(&mut batch)?;
+        meta.format = FORMAT;
+        batch.put(layout::META, to_bytes(&meta));
+        self.store.write(batch)?;
+        self.store.sync()?;
+        self.inner.lock().meta = meta;
+        Ok(())
+    }
+}
+
+/// Keeps an unreadable record as it is. It is reported when it is read.
+fn of_module(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
+    let mut record: Record = serde_json::from_slice(bytes).ok()?;
+    sources.take_out(&mut record);
+    record.source.is_some().then(|| to_bytes(&record))
+}
+
+fn of_change(bytes: &[u8], sources: &mut Sources<'_>) -> Option<Vec<u8>> {
+    let mut change: ChangeRecord = serde_json::from_slice(bytes).ok()?;
+    let mut any = false;
+    for record in change.records_mut() {
+        sources.take_out(record);
+        any |= record.source.is_some();
+    }
+    any.then(|| to_bytes(&change))
+}

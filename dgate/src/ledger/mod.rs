@@ -1,0 +1,402 @@
+//! The state machine of the control plane. Floor 8. Applying an [`Entry`] to a state always gives the same new state,
+//! on every machine.
+//!
+//! [`Ledger::plan`] computes the changes of an entry. [`Ledger::commit`] writes them and the number of the entry as one
+//! batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them durable. The whole configuration is in
+//! memory ([`State`]). Documents and the history are read from the store.
+
+mod change;
+mod commit;
+mod documents;
+mod entry;
+mod error;
+mod file;
+mod layout;
+mod migrate;
+mod plan;
+mod record;
+mod referrers;
+mod rejection;
+mod revisions;
+pub(crate) mod rollouts;
+mod sources;
+mod transfer;
+
+pub use change::{Applied, Change, ChangeSet, Op, Options};
+pub(crate) use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
+pub(crate) use entry::Entry;
+pub use error::{LedgerError, Unreadable};
+pub(crate) use file::{Declaration, FormerFile};
+pub(crate) use plan::Planned;
+pub use record::Codec;
+pub(crate) use referrers::{references, secrets};
+pub use rejection::Rejection;
+pub use revisions::{Changed, Revision};
+
+use crate::resource::{DigestKey, FileDigest, Key, State, Stored};
+use crate::snapshot::split::Figures;
+use crate::store::{Batch, MemoryStore, Store, StoreError};
+use arc_swap::ArcSwap;
+use jsonschema::Validator;
+use layout::{META, RESOURCES};
+use parking_lot::Mutex;
+use record::{FORMAT, Meta, Record};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+use time::OffsetDateTime;
+
+/// Maximum size in bytes of a page of resources, documents or revisions, regardless of its limit. It is about the
+/// maximum size of a body.
+pub(crate) const PAGE_BYTES: usize = 8 << 20;
+
+/// Default number of stored revisions.
+const HISTORY: u64 = 1000;
+
+/// The state of the control plane with its store.
+pub struct Ledger {
+    store: Arc<dyn Store>,
+    codec: Codec,
+    /// Number of stored revisions.
+    history: u64,
+    inner: Mutex<Inner>,
+    /// Set once in a cluster.
+    log: OnceLock<Arc<dyn Log>>,
+    /// The committed state. It may not be durable yet. It changes only under the lock.
+    committed: ArcSwap<State>,
+    /// The durable state, which is served.
+    published: ArcSwap<State>,
+}
+
+struct Inner {
+    meta: Meta,
+    /// The declarations of this node's configuration file when it was last applied.
+    file: Arc<BTreeMap<Key, FileDigest>>,
+    /// The validators of collections, compiled for the first document.
+    validators: HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+}
+
+/// Called for each key and value. An error ends the scan.
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), LedgerError>;
+
+/// The keys of the entries in the log of a cluster, before their numbers.
+pub(crate) const CLUSTER_LOG: &[u8] = b"raft/log/";
+
+/// The place for which a command in the log of a cluster is encrypted.
+pub(crate) fn cluster_log_place(index: u64) -> String {
+    format!("raft/log/{index}")
+}
+
+/// The log of a cluster, which every change of a node goes through.
+pub(crate) trait Log: Send + Sync {
+    /// Proposes an entry, and returns when this node has applied it. Blocks.
+    fn propose(&self, entry: Entry) -> Result<Applied, Rejection>;
+
+    /// Returns when this node has applied all acknowledged changes of the cluster. Blocks.
+    fn catch_up(&self) -> Result<(), Rejection>;
+
+    /// Whether this node has the state of the cluster, however old.
+    fn has_state(&self) -> bool;
+
+    /// Why this node no longer follows the cluster, if so.
+    fn problem(&self) -> Option<String>;
+
+    /// The term of the leader, and whether this node is the leader. `None` during an election.
+    fn leadership(&self) -> Option<(u64, bool)>;
+
+    /// The figures of rollouts on the other nodes, by id and round. Blocks.
+    fn figures(&self) -> Vec<((u64, u64), Figures)>;
+}
+
+impl Ledger {
+    /// An empty ledger that is lost when the process ends.
+    ///
+    /// # Errors
+    /// The operating system provides no random numbers.
+    pub fn in_memory() -> Result<Self, LedgerError> {
+        Self::open(Arc::new(MemoryStore::new()), Codec::default(), HISTORY)
+    }
+
+    /// Whether a store contains a ledger.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    #[cfg(feature = "sled")]
+    pub(crate) fn is_kept_in(store: &dyn Store) -> Result<bool, StoreError> {
+        Ok(store.get(META)?.is_some())
+    }
+
+    /// Loads the state from a store. An empty store starts at revision 0. The last `history` revisions are stored, at
+    /// least one.
+    ///
+    /// # Errors
+    /// The stored state cannot be read. The store is unchanged then.
+    pub fn open(store: Arc<dyn Store>, codec: Codec, history: u64) -> Result<Self, LedgerError> {
+        let meta = match store.get(META)? {
+            Some(bytes) => serde_json::from_slice(&bytes)
+                .map_err(|e| Unreadable::new("list of counters", e))?,
+            None => {
+                let mut key = [0; 32];
+                getrandom::fill(&mut key).map_err(|e| LedgerError::Random(e.to_string()))?;
+                let text: String = key.iter().map(|b| format!("{b:02x}")).collect();
+                Meta {
+                    format: FORMAT,
+                    digest_key: codec.seal("meta/digest_key", &text),
+                    ..Meta::default()
+                }
+            }
+        };
+        if !(1..=FORMAT).contains(&meta.format) {
+            return Err(LedgerError::Format { found: meta.format });
+        }
+        let ledger = Self {
+            store,
+            codec,
+            history: history.max(1),
+            inner: Mutex::new(Inner {
+                meta,
+                file: Arc::default(),
+                validators: HashMap::new(),
+            }),
+            log: OnceLock::new(),
+            committed: ArcSwap::default(),
+            published: ArcSwap::default(),
+        };
+        ledger.migrate()?;
+        ledger.reseal()?;
+        ledger.load_file()?;
+        let state = Arc::new(ledger.load()?);
+        ledger.published.store(state.clone());
+        ledger.committed.store(state);
+        Ok(ledger)
+    }
+
+    /// Adds the initial resources of a new gateway, if nothing was committed yet. The first change stores them.
+    pub(crate) fn begin(&self, now: OffsetDateTime) {
+        let mut state = (*self.committed()).clone();
+        if state.revision() == 0 {
+            state.begin(now);
+            let state = Arc::new(state);
+            self.publish(state.clone());
+            self.committed.store(state);
+        }
+    }
+
+    fn load(&self) -> Result<State, LedgerError> {
+        let meta = self.inner.lock().meta.clone();
+        let mut state = State::new(self.digest_key(&meta)?);
+        let mut records = Vec::new();
+        self.scan(RESOURCES.as_bytes(), &mut |key, bytes| {
+            let key = layout::resource_key(key)
+                .ok_or_else(|| Unreadable::new("resource", "its key has an unknown format"))?;
+            let record: Record =
+                serde_json::from_slice(bytes).map_err(|e| Unreadable::new(&key, e))?;
+            records.push((key, record));
+            Ok(())
+        })?;
+        for (key, record) in records {
+            let (revision, created_at, updated_at) =
+                (record.revision, record.created_at, record.updated_at);
+            let file = record.file.clone();
+            state.insert(self.spec(&key, record)?, revision, created_at, updated_at);
+            state.set_file(&key, file);
+        }
+        self.load_rollouts(&mut state)?;
+        state.set_revision(meta.revision);
+        Ok(state)
+    }
+
+    /// Reads the resource of a record.
+    fn spec(&self, key: &Key, mut record: Record) -> Result<crate::resource::Spec, LedgerError> {
+        sources::put_back(&*self.store, &mut record)?;
+        Ok(self.codec.spec(key, &record)?)
+    }
+
+    fn digest_key(&self, meta: &Meta) -> Result<DigestKey, Unreadable> {
+        let text = self.codec.open("meta/digest_key", &meta.digest_key)?;
+        let mut key = DigestKey::default();
+        for (at, byte) in key.0.iter_mut().enumerate() {
+            *byte = text
+                .get(2 * at..2 * at + 2)
+                .and_then(|digits| u8::from_str_radix(digits, 16).ok())
+                .ok_or_else(|| Unreadable::new("digest key", "not 64 hex digits"))?;
+        }
+        Ok(key)
+    }
+
+    /// Re-encrypts all values that were sealed with an older key, so that the old key can be removed.
+    fn reseal(&self) -> Result<(), LedgerError> {
+        let mut batch = Batch::new();
+        self.scan(RESOURCES.as_bytes(), &mut |at, bytes| {
+            if let Some(key) = layout::resource_key(at)
+                && let Ok(record) = serde_json::from_slice::<Record>(bytes)
+                && let Some(anew) = self.codec.resealed(&key, &record)?
+            {
+                batch.put(at, to_bytes(&anew));
+            }
+            Ok(())
+        })?;
+        self.reseal_changes(&mut batch)?;
+        self.reseal_rollouts(&mut batch)?;
+        self.reseal_cluster_log(&mut batch)?;
+        let mut inner = self.inner.lock();
+        if self.codec.is_old(&inner.meta.digest_key) {
+            let text = self.codec.open("meta/digest_key", &inner.meta.digest_key)?;
+            inner.meta.digest_key = self.codec.seal("meta/digest_key", &text);
+            batch.put(META, to_bytes(&inner.meta));
+        }
+        if !batch.is_empty() {
+            let records = batch.len();
+            self.store.write(batch)?;
+            self.store.sync()?;
+            tracing::info!(
+                records,
+                "sealed with the new key; the old key is no longer needed"
+            );
+        }
+        Ok(())
+    }
+
+    /// The log of a cluster has the text of a command after the first line of an entry.
+    fn reseal_cluster_log(&self, batch: &mut Batch) -> Result<(), LedgerError> {
+        self.scan(CLUSTER_LOG, &mut |at, bytes| {
+            let index = at.last_chunk::<8>().map(|index| u64::from_be_bytes(*index));
+            let line = bytes.iter().position(|byte| *byte == b'\n');
+            if let (Some(index), Some(line)) = (index, line) {
+                let (head, text) = bytes.split_at(line + 1);
+                let (place, text) = (cluster_log_place(index), String::from_utf8_lossy(text));
+                if self.codec.is_old(&text) {
+                    let anew = self.codec.seal(&place, &self.codec.open(&place, &text)?);
+                    batch.put(at, [head, anew.as_bytes()].concat());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The durable state.
+    pub fn published(&self) -> Arc<State> {
+        self.published.load_full()
+    }
+
+    pub(crate) fn publish(&self, state: Arc<State>) {
+        self.published.store(state);
+    }
+
+    /// The state after the last commit, which may not be durable yet. The next change starts from it.
+    pub(crate) fn committed(&self) -> Arc<State> {
+        self.committed.load_full()
+    }
+
+    /// The log of the cluster, if this node is part of one.
+    pub(crate) fn log(&self) -> Option<&Arc<dyn Log>> {
+        self.log.get()
+    }
+
+    /// From now on, all changes go through the log of a cluster.
+    pub(crate) fn set_log(&self, log: Arc<dyn Log>) {
+        let _ = self.log.set(log);
+    }
+
+    /// The store, where a cluster keeps its log too, and the codec for sensitive texts.
+    pub(crate) fn storage(&self) -> (&Arc<dyn Store>, &Codec) {
+        (&self.store, &self.codec)
+    }
+
+    /// The number of the last applied changeset.
+    pub fn last_applied(&self) -> u64 {
+        self.inner.lock().meta.applied
+    }
+
+    /// Applies changeset number `index`, which was written at `at`. The result depends only on the state, so copies of
+    /// the ledger with the same changesets are equal. A changeset that was already applied does nothing, and a rejected
+    /// one counts as applied. The changes are durable after [`Self::sync`]. Calls must be in order, one at a time.
+    ///
+    /// The state hashes of two copies are equal if they have the same digest key, or no sensitive fields. The key is
+    /// created with the ledger, so a new copy must start with a copy of the store.
+    ///
+    /// # Errors
+    /// A [`Rejection`], and nothing has changed. All copies reject the same changesets, except for errors of the store.
+    pub fn apply(
+        &self,
+        index: u64,
+        at: OffsetDateTime,
+        change: ChangeSet,
+        options: &Options,
+    ) -> Result<Applied, Rejection> {
+        if index <= self.last_applied() {
+            return Ok(Applied::unchanged(self.committed()));
+        }
+        let entry = Entry {
+            index: Some(index),
+            at,
+            change,
+            options: options.clone(),
+            position: None,
+        };
+        match self.plan(entry).and_then(|planned| self.commit(planned)) {
+            Ok(applied) => {
+                self.publish(self.committed());
+                Ok(applied)
+            }
+            Err(refused) => Err(self.refused(index, None, refused)),
+        }
+    }
+
+    /// Counts a rejected changeset as applied, unless the store has failed.
+    pub(crate) fn refused(
+        &self,
+        index: u64,
+        position: Option<Vec<u8>>,
+        refused: Rejection,
+    ) -> Rejection {
+        match refused {
+            Rejection::Storage(_) | Rejection::Unreadable(_) => refused,
+            _ => self.pass(index, position).err().unwrap_or(refused),
+        }
+    }
+
+    /// Computes the changes of an entry to the committed state, without applying them.
+    ///
+    /// # Errors
+    /// The changeset is invalid.
+    pub(crate) fn plan(&self, entry: Entry) -> Result<Planned, Rejection> {
+        let at = entry.at;
+        let holds = |collection: &Key| self.holds_documents(collection, at);
+        rollouts::plan(&self.committed(), entry, &holds)
+    }
+
+    /// Returns when all previous commits are durable. This blocks until the disk has finished.
+    ///
+    /// # Errors
+    /// [`Rejection::Storage`]. Changes that were not acknowledged may be lost, and the store accepts no further writes.
+    pub fn sync(&self) -> Result<(), Rejection> {
+        Ok(self.store.sync()?)
+    }
+
+    /// Whether another process waits for the storage.
+    pub fn is_wanted(&self) -> bool {
+        self.store.is_wanted()
+    }
+
+    /// Releases the storage for the next process.
+    ///
+    /// # Errors
+    /// As for [`Self::sync`].
+    pub fn close(&self) -> Result<(), StoreError> {
+        self.store.close()
+    }
+
+    /// Visits all keys with a prefix.
+    fn scan(&self, prefix: &[u8], visit: Visit<'_>) -> Result<(), LedgerError> {
+        let end = layout::end_of(prefix);
+        let mut failed = None;
+        self.store.scan(prefix, Some(&end), &mut |key, value| {
+            visit(key, value).map_err(|e| failed = Some(e)).is_ok()
+        })?;
+        failed.map_or(Ok(()), Err)
+    }
+}
+
+fn to_bytes<T: serde::Serialize>(value: &T) -> Vec<u8> {
+    serde_json::to_vec(value).expect("strings, numbers, lists and maps with string keys")
+}

@@ -1,0 +1,240 @@
+//! The stored form of resources, documents and counters. Sensitive fields are sealed, which means encrypted, before
+//! they are written, and opened after they are read. Without a sealer they are stored in plain text.
+
+use super::{FormerFile, Unreadable};
+use crate::config::Node;
+use crate::resource::{FileDigest, Key, Spec, Stored};
+#[cfg(feature = "seal")]
+use crate::store::Sealer;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+use time::OffsetDateTime;
+
+/// The format of all types in this file. [`migrate`](super::migrate) converts older formats.
+pub(super) const FORMAT: u32 = 2;
+
+/// Seals and opens sensitive values.
+#[derive(Default)]
+pub struct Codec {
+    #[cfg(feature = "seal")]
+    sealer: Option<Sealer>,
+}
+
+/// The format and the counters.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Meta {
+    pub(super) format: u32,
+    /// The last revision.
+    pub(super) revision: u64,
+    /// The last changeset, even if it created no revision.
+    pub(super) applied: u64,
+    /// The oldest stored revision.
+    pub(super) oldest: u64,
+    /// The sealed digest key.
+    pub(super) digest_key: String,
+    /// Data of format 1. It is removed when the configuration file is applied for the first time.
+    #[serde(rename = "declared", skip_serializing_if = "Option::is_none")]
+    pub(super) former_file: Option<FormerFile>,
+}
+
+/// A resource with its metadata.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) revision: u64,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(super) created_at: OffsetDateTime,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(super) updated_at: OffsetDateTime,
+    /// The declared fields.
+    pub(super) spec: Json,
+    /// The sealed values by their JSON pointers.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(super) sealed: Map<String, Json>,
+    /// The hash of a module's source, which is stored separately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) source: Option<String>,
+    /// The digest from the configuration file, if it declares the resource.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) file: Option<FileDigest>,
+}
+
+impl Codec {
+    /// Seals sensitive fields with this sealer.
+    #[cfg(feature = "seal")]
+    pub fn sealed(sealer: Sealer) -> Self {
+        Self {
+            sealer: Some(sealer),
+        }
+    }
+
+    pub(crate) fn seal(&self, place: &str, text: &str) -> String {
+        #[cfg(feature = "seal")]
+        if let Some(sealer) = &self.sealer {
+            return sealer.seal(place, text.as_bytes());
+        }
+        let _ = place;
+        text.to_owned()
+    }
+
+    pub(crate) fn open(&self, place: &str, text: &str) -> Result<String, Unreadable> {
+        #[cfg(feature = "seal")]
+        if let Some(sealer) = &self.sealer {
+            let plain = sealer
+                .open(place, text)
+                .map_err(|e| Unreadable::new(place, e))?;
+            return String::from_utf8(plain.to_vec())
+                .map_err(|_| Unreadable::new(place, "not UTF-8"));
+        }
+        let _ = place;
+        Ok(text.to_owned())
+    }
+
+    /// Whether a value was sealed with an older key.
+    pub(super) fn is_old(&self, text: &str) -> bool {
+        #[cfg(feature = "seal")]
+        if let Some(sealer) = &self.sealer {
+            return sealer.needs_reseal(text);
+        }
+        let _ = text;
+        false
+    }
+
+    pub(super) fn record(&self, stored: &Stored) -> Record {
+        let mut sealed = Map::new();
+        if let Some((pointer, value)) = stored.spec.sensitive() {
+            let place = place(&stored.spec.key(), pointer);
+            let text = self.seal(&place, &value.to_string());
+            sealed.insert(pointer.to_owned(), text.into());
+        }
+        Record {
+            revision: stored.revision,
+            created_at: stored.created_at,
+            updated_at: stored.updated_at,
+            spec: stored.spec.to_json(),
+            sealed,
+            source: None,
+            file: stored.file.clone(),
+        }
+    }
+
+    /// Reads the resource of a record.
+    pub(super) fn spec(&self, key: &Key, record: &Record) -> Result<Spec, Unreadable> {
+        let mut json = record.spec.clone();
+        for (pointer, sealed) in &record.sealed {
+            let text = sealed.as_str().unwrap_or_default();
+            let plain = self.open(&place(key, pointer), text)?;
+            let value = serde_json::from_str(&plain)
+                .map_err(|_| Unreadable::new(key, "a sealed field is not valid JSON"))?;
+            insert(&mut json, pointer, value);
+        }
+        // The message contains only pointers, because the invalid value may be sensitive.
+        Spec::stored(key.kind, &Node::from_json(&json)).map_err(|found| {
+            let all: Vec<_> = found.iter().map(|d| &*d.pointer).collect();
+            let why = format!("{} is not valid in this release", all.join(", "));
+            Unreadable::new(key, why)
+        })
+    }
+
+    /// The record sealed with the current key. `None` if it already is.
+    pub(super) fn resealed(
+        &self,
+        key: &Key,
+        record: &Record,
+    ) -> Result<Option<Record>, Unreadable> {
+        let old = |sealed: &Json| sealed.as_str().is_some_and(|text| self.is_old(text));
+        if !record.sealed.values().any(old) {
+            return Ok(None);
+        }
+        let mut anew = record.clone();
+        for (pointer, sealed) in &mut anew.sealed {
+            let place = place(key, pointer);
+            let plain = self.open(&place, sealed.as_str().unwrap_or_default())?;
+            *sealed = self.seal(&place, &plain).into();
+        }
+        Ok(Some(anew))
+    }
+}
+
+/// The place to which a sealed value is bound. It cannot be opened for another place.
+pub(super) fn place(key: &Key, pointer: &str) -> String {
+    format!("{}/{}{pointer}", key.kind, key.path())
+}
+
+/// Sets the value at a pointer. Its parent objects must exist.
+fn insert(json: &mut Json, pointer: &str, value: Json) {
+    if let Some((above, last)) = pointer.rsplit_once('/')
+        && let Some(Json::Object(fields)) = json.pointer_mut(above)
+    {
+        fields.insert(last.to_owned(), value);
+    }
+}
+
+/// The metadata of a document. It is stored on a separate line before the data.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct DocumentHead {
+    /// Counts the writes, starting at 1.
+    pub(super) version: u64,
+    /// The changeset that wrote the document last.
+    pub(super) revision: u64,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(super) created_at: OffsetDateTime,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(super) updated_at: OffsetDateTime,
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        with = "time::serde::rfc3339::option"
+    )]
+    pub(super) expires_at: Option<OffsetDateTime>,
+    /// The digest from the configuration file, if it declares the document.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) file: Option<FileDigest>,
+}
+
+/// A stored document.
+#[derive(Clone, Debug)]
+pub(super) struct DocumentRecord {
+    pub(super) head: DocumentHead,
+    /// JSON.
+    pub(super) data: String,
+}
+
+impl DocumentRecord {
+    pub(super) fn write(&self) -> Vec<u8> {
+        let mut bytes = serde_json::to_vec(&self.head).expect("numbers and times");
+        bytes.push(b'\n');
+        bytes.extend_from_slice(self.data.as_bytes());
+        bytes
+    }
+
+    pub(super) fn read(key: &Key, bytes: &[u8]) -> Result<Self, Unreadable> {
+        let broken = || Unreadable::new(key, "not a document");
+        let at = bytes.iter().position(|b| *b == b'\n').ok_or_else(broken)?;
+        let (head, data) = bytes.split_at(at);
+        Ok(Self {
+            head: serde_json::from_slice(head).map_err(|_| broken())?,
+            data: String::from_utf8(data[1..].to_vec()).map_err(|_| broken())?,
+        })
+    }
+
+    /// Reads only the metadata. This is enough to delete a document.
+    pub(super) fn read_head(key: &Key, bytes: &[u8]) -> Result<Self, Unreadable> {
+        let head = bytes.split(|b| *b == b'\n').next().unwrap_or_default();
+        let head =
+            serde_json::from_slice(head).map_err(|_| Unreadable::new(key, "not a document"))?;
+        Ok(Self {
+            head,
+            data: String::new(),
+        })
+    }
+
+    pub(super) fn lives(&self, now: OffsetDateTime) -> bool {
+        self.head.expires_at.is_none_or(|at| at > now)
+    }
+}
+
+/// Milliseconds since 1970.
+pub(super) fn millis(time: OffsetDateTime) -> u64 {
+    u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
+}

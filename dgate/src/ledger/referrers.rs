@@ -1,0 +1,113 @@
+//! Finds references between resources. A resource that others refer to cannot be deleted.
+
+use crate::resource::{Key, Kind, Service, Spec, State};
+use std::collections::BTreeSet;
+
+/// The resources that prevent the deletion of another one. Documents are not included.
+pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
+    let kinds: &[Kind] = match key.kind {
+        Kind::Namespace => &Kind::ALL,
+        Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Route],
+        Kind::Service => &[Kind::Service, Kind::Route],
+        Kind::Module => &[Kind::Route],
+        _ => &[],
+    };
+    let all = kinds.iter().flat_map(|kind| state.of_kind(*kind));
+    all.filter(|(_, stored)| refers(&stored.spec, key))
+        .map(|(key, _)| key.clone())
+        .collect()
+}
+
+/// Whether a resource or document refers to another resource of its namespace, or belongs to it.
+fn refers(spec: &Spec, key: &Key) -> bool {
+    let from = spec.key();
+    from.namespace == key.namespace
+        && match (key.kind, spec) {
+            (Kind::Namespace, _) => from.kind != Kind::Namespace,
+            (Kind::Service, Spec::Route(route)) => route.service.as_deref() == Some(&key.name),
+            (Kind::Service, Spec::Service(service)) => fallback(service) == Some(&key.name),
+            (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
+            (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
+            (Kind::Secret, spec) => names_secret(spec, &format!("${{secret:{}}}", key.name)),
+            _ => false,
+        }
+}
+
+/// The service that gets the requests while the circuit breaker is open.
+fn fallback(service: &Service) -> Option<&str> {
+    let breaker = service.circuit_breaker.as_ref()?;
+    breaker.fallback.as_ref()?.service.as_deref()
+}
+
+/// All resources that another one needs, also its namespace and the modules that it may import. Imports are searched in
+/// the source text, so one in a comment counts too.
+pub(crate) fn references(spec: &Spec) -> BTreeSet<Key> {
+    let from = spec.key();
+    let key = |kind, name: &str| Key::new(kind, &*from.namespace, name);
+    let mut needs = BTreeSet::new();
+    if from.kind != Kind::Namespace {
+        needs.insert(Key::namespace(&from.namespace));
+    }
+    let (plugins, text) = match spec {
+        Spec::Namespace(namespace) => (&namespace.plugins[..], None),
+        Spec::Route(route) => {
+            needs.extend(route.service.iter().map(|name| key(Kind::Service, name)));
+            needs.extend(route.modules.iter().map(|name| key(Kind::Module, name)));
+            (&route.plugins[..], None)
+        }
+        Spec::Service(service) => {
+            needs.extend(fallback(service).map(|name| key(Kind::Service, name)));
+            let tls = service.tls.as_ref();
+            (
+                &service.plugins[..],
+                tls.and_then(|tls| tls.client_key.clone()),
+            )
+        }
+        Spec::Module(module) => {
+            for import in module.source.split("./").skip(1) {
+                let end = import.find(['"', '\'', '`', '\n']).unwrap_or(0);
+                let name = &import[..end];
+                let plain = name
+                    .strip_suffix(".ts")
+                    .or_else(|| name.strip_suffix(".js"));
+                needs.insert(key(Kind::Module, plain.unwrap_or(name)));
+            }
+            (&[][..], None)
+        }
+        Spec::Document(document) => {
+            needs.insert(key(Kind::Collection, &document.collection));
+            (&[][..], None)
+        }
+        _ => (&[][..], None),
+    };
+    let configs = plugins.iter().map(|usage| usage.config.to_string());
+    for text in configs.chain(text) {
+        needs.extend(secrets(&text).map(|name| key(Kind::Secret, name)));
+    }
+    needs.remove(&from);
+    needs
+}
+
+/// The names in `${secret:NAME}`.
+pub(crate) fn secrets(text: &str) -> impl Iterator<Item = &str> {
+    let names = text.split("${secret:").skip(1);
+    names.filter_map(|rest| Some(&rest[..rest.find('}')?]))
+}
+
+/// Whether a resource uses a secret in a field where secrets are inserted.
+fn names_secret(spec: &Spec, named: &str) -> bool {
+    let (plugins, key) = match spec {
+        Spec::Namespace(namespace) => (&namespace.plugins, None),
+        Spec::Route(route) => (&route.plugins, None),
+        Spec::Service(service) => {
+            let tls = service.tls.as_ref();
+            (
+                &service.plugins,
+                tls.and_then(|tls| tls.client_key.as_ref()),
+            )
+        }
+        _ => return false,
+    };
+    let mut configs = plugins.iter().map(|usage| usage.config.to_string());
+    configs.any(|config| config.contains(named)) || key.is_some_and(|key| key.contains(named))
+}

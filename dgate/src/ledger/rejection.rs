@@ -1,0 +1,153 @@
+//! Errors of changesets.
+
+use super::LedgerError;
+use super::change::NAMED;
+use crate::config::{Diagnostic, Span, told};
+use crate::resource::{Key, Kind};
+use crate::snapshot::{Problem, ProblemKind};
+use crate::store::StoreError;
+
+/// Why a changeset was rejected. Nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The input is invalid. Contains all errors.
+    #[error("{}", lines(.0))]
+    Invalid(Vec<Diagnostic>),
+    /// Paths or domains conflict with each other.
+    #[error("{}", lines(.0))]
+    Conflict(Vec<Diagnostic>),
+    /// The state is not at the expected revision.
+    #[error("the current revision is {current}, expected {expected}")]
+    Revision {
+        /// The current revision.
+        current: u64,
+        /// The expected revision.
+        expected: u64,
+    },
+    /// The condition of `If-Match` or `If-None-Match` is not met.
+    #[error("{0}")]
+    Precondition(String),
+    /// The target revision of a rollback does not exist or is no longer stored.
+    #[error("revision {0} does not exist or is no longer stored")]
+    NoRevision(u64),
+    /// The resource to delete does not exist.
+    #[error("{0} does not exist")]
+    NotFound(Key),
+    /// Other resources refer to the one to delete.
+    #[error("{key} is still used by {}", names(.by))]
+    Referenced {
+        /// The resource to delete.
+        key: Key,
+        /// The resources that refer to it.
+        by: Vec<Key>,
+    },
+    /// The store cannot be read or written.
+    #[error("{0}")]
+    Storage(StoreError),
+    /// The stored data cannot be read.
+    #[error("{0}")]
+    Unreadable(LedgerError),
+    /// Too few nodes of the cluster can be reached.
+    #[error("too few nodes of the cluster can be reached: nothing was changed")]
+    NoQuorum,
+    /// The cluster has lost its leader during the change.
+    #[error(
+        "the leader was lost during this change, which may still take effect: read first, or repeat it with \
+         expected_revision"
+    )]
+    Unconfirmed,
+    /// The namespace already has a running or paused rollout.
+    #[error(
+        "rollout {id} is in progress in namespace `{namespace}`: wait for it, or promote or abort it"
+    )]
+    RolloutInProgress {
+        /// The namespace.
+        namespace: String,
+        /// The rollout in progress.
+        id: u64,
+    },
+    /// The rollout has already ended.
+    #[error("rollout {0} has already ended")]
+    RolloutEnded(u64),
+    /// The rollout does not exist.
+    #[error("rollout {0} does not exist or is no longer stored")]
+    NoRollout(u64),
+    /// This node does not follow its cluster, for the given reason.
+    #[error("{0}; nothing was changed: send the change to another node")]
+    Detached(String),
+}
+
+impl From<StoreError> for Rejection {
+    fn from(error: StoreError) -> Self {
+        Self::Storage(error)
+    }
+}
+
+impl From<LedgerError> for Rejection {
+    fn from(error: LedgerError) -> Self {
+        match error {
+            LedgerError::Store(error) => Self::Storage(error),
+            other => Self::Unreadable(other),
+        }
+    }
+}
+
+fn lines(diagnostics: &[Diagnostic]) -> String {
+    told(diagnostics)
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+pub(super) fn names(keys: &[Key]) -> String {
+    // For documents, the search stops at the first one above the limit, so their number is unknown.
+    let documents = keys.iter().all(|key| key.kind == Kind::Document);
+    let named = keys.iter().take(NAMED).map(ToString::to_string);
+    let named = named.collect::<Vec<_>>().join(", ");
+    match keys.len().saturating_sub(NAMED) {
+        0 => named,
+        _ if documents => format!("{named} and more"),
+        more => format!("{named} and {more} more"),
+    }
+}
+
+impl Rejection {
+    /// All errors, one by one.
+    pub fn into_diagnostics(self) -> Vec<Diagnostic> {
+        match self {
+            Self::Invalid(found) | Self::Conflict(found) => found,
+            other => vec![Diagnostic::new("", Span::NONE, other.to_string())],
+        }
+    }
+
+    /// Converts the errors of the compiler. `locate` returns the JSON pointer of a resource in the input.
+    pub(crate) fn from_problems(
+        problems: Vec<Problem>,
+        locate: &dyn Fn(&Key) -> Option<String>,
+    ) -> Self {
+        let conflict = problems.iter().all(|p| p.kind == ProblemKind::Conflict);
+        let diagnostics = problems
+            .into_iter()
+            .map(|p| {
+                // Resources that are not in the input have no pointer.
+                let pointer = locate(&p.key)
+                    .or_else(|| locate(p.other.as_ref()?))
+                    .map(|prefix| prefix + &p.pointer)
+                    .unwrap_or_default();
+                Diagnostic {
+                    pointer,
+                    span: None,
+                    detail: format!("{}: {}", p.key, p.detail),
+                    within: p.within,
+                }
+            })
+            .collect();
+        if conflict {
+            Self::Conflict(diagnostics)
+        } else {
+            Self::Invalid(diagnostics)
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! The history: each change with its author, its reason, and the resource before and after.
+
+use super::record::Record;
+use super::sources::Sources;
+use super::{Change, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout, to_bytes};
+use crate::resource::{Key, Kind, Spec, State, rfc3339};
+use crate::store::Batch;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
+use time::OffsetDateTime;
+
+/// Maximum number of old revisions that a commit deletes. A commit adds one, so this reaches a lowered limit over time.
+const AT_ONCE: u64 = 16;
+
+/// A commit of the configuration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Revision {
+    /// The number of the revision.
+    pub id: u64,
+    /// When it was committed.
+    #[serde(with = "time::serde::rfc3339")]
+    pub created_at: OffsetDateTime,
+    /// Who requested the change: a name from `auth` of the Admin API, `config file`, or a name that a program sets.
+    pub author: String,
+    /// The reason, often empty.
+    pub message: String,
+    /// [`State::hash`] after the change.
+    pub state_hash: String,
+    /// The rollout that this revision completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<u64>,
+    /// Number of changed resources.
+    pub change_count: usize,
+    /// The changes in the order of the changeset.
+    pub changes: Vec<Change>,
+}
+
+/// A change with the resource before and after.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Changed {
+    /// The operation and the resource.
+    pub change: Change,
+    /// The resource in the previous revision.
+    pub before: Option<Spec>,
+    /// The resource in this revision.
+    pub after: Option<Spec>,
+}
+
+/// A stored change.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ChangeRecord {
+    #[serde(flatten)]
+    pub(super) change: Change,
+    before: Option<Record>,
+    after: Option<Record>,
+    /// Names of the credentials that this change removed permanently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    revoked: Vec<String>,
+}
+
+impl ChangeRecord {
+    pub(super) fn records_mut(&mut self) -> impl Iterator<Item = &mut Record> {
+        self.before.iter_mut().chain(&mut self.after)
+    }
+}
+
+/// The differences between the current state and an earlier revision.
+pub(crate) struct Earlier {
+    /// The earlier form of all resources that have changed since then. `None` if a resource did not exist.
+    pub(crate) resources: BTreeMap<Key, Option<Spec>>,
+    /// Names of the credentials that were removed permanently since then.
+    pub(crate) revoked: BTreeSet<String>,
+}
+
+impl Revision {
+    /// The revision as in lists.
+    pub fn to_json(&self) -> Json {
+        let mut json = json!(self);
+        json["created_at"] = rfc3339(self.created_at).into();
+        json
+    }
+
+    /// Adds the declared fields of each resource before and after. Sensitive fields are never included.
+    pub fn with_changes(&self, changes: &[Changed]) -> Json {
+        let mut whole = self.to_json();
+        let shown = |changed: &Changed| {
+            let spec = |spec: &Option<Spec>| spec.as_ref().map(Spec::to_json);
+            let mut json = changed.change.to_json();
+            json["before"] = spec(&changed.before).into();
+            json["after"] = spec(&changed.after).into();
+            json
+        };
+        whole["changes"] = changes.iter().map(shown).collect();
+        whole
+    }
+}
+
+/// A revision with the states before and after it.
+pub(super) struct Noted<'a> {
+    pub(super) revision: &'a Revision,
+    pub(super) before: &'a State,
+    pub(super) after: &'a State,
+    pub(super) revoked: &'a [String],
+}
+
+impl Ledger {
+    /// Lists up to `limit` revisions before `before`, newest first. The flag tells whether there are more.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn revisions(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<(Vec<Revision>, bool), LedgerError> {
+        let end = before.map_or_else(layout::revisions_end, layout::revision);
+        // Revisions that are not durable yet are hidden.
+        let durable = self.published().revision();
+        let (mut found, mut held, mut more) = (Vec::new(), 0, false);
+        let mut failed = None;
+        self.store
+            .scan_back(&layout::revision(0), Some(&end), &mut |_, bytes| {
+                match serde_json::from_slice::<Revision>(bytes) {
+                    Ok(revision) if revision.id > durable => true,
+                    Ok(_) if found.len() == limit || held > PAGE_BYTES => {
+                        more = true;
+                        false
+                    }
+                    Ok(revision) => {
+                        held += bytes.len();
+                        found.push(revision);
+                        true
+                    }
+                    Err(error) => {
+                        failed = Some(Unreadable::new("revision", error));
+                        false
+                    }
+                }
+            })?;
+        failed.map_or(Ok((found, more)), |e| Err(e.into()))
+    }
+
+    /// Reads a revision, if it is stored.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn revision(&self, id: u64) -> Result<Option<Revision>, LedgerError> {
+        let (after, _) = self.revisions(id.checked_add(1), 1)?;
+        Ok(after.into_iter().find(|revision| revision.id == id))
+    }
+
+    /// The changes of the revisions from `first` to `last` (inclusive), newest revision first. Within a revision they
+    /// have the order of the changeset.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn changes(&self, first: u64, last: u64) -> Result<Vec<Changed>, LedgerError> {
+        let end = last
+            .checked_add(1)
+            .map_or_else(layout::changes_end, |next| layout::change(next, 0));
+        // A commit could remove the source of a module between the two reads.
+        let _no_commit = self.inner.lock();
+        let mut found: Vec<(u64, ChangeRecord)> = Vec::new();
+        self.visit_changes(&layout::change(first, 0), &end, &mut |id, record| {
+            found.push((id, record));
+        })?;
+        // The sort is stable, so the order within a revision is kept.
+        found.sort_by_key(|(id, _)| std::cmp::Reverse(*id));
+        let changed = |(_, record): (u64, ChangeRecord)| {
+            let key = record.change.key.clone();
+            let spec = |record: Option<Record>| record.map(|r| self.spec(&key, r)).transpose();
+            Ok(Changed {
+                before: spec(record.before)?,
+                after: spec(record.after)?,
+                change: record.change,
+            })
+        };
+        found.into_iter().map(changed).collect()
+    }
+
+    /// The earlier form of all resources that have changed since revision `id`.
+    pub(crate) fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
+        let _no_commit = self.inner.lock();
+        let (mut then, mut revoked) = (BTreeMap::new(), BTreeSet::new());
+        let from = layout::change(id.saturating_add(1), 0);
+        self.visit_changes(&from, &layout::changes_end(), &mut |_, record| {
+            revoked.extend(record.revoked);
+            // The first change after revision `id` contains the resource as it was then.
+            then.entry(record.change.key).or_insert(record.before);
+        })?;
+        let specs = then.into_iter().map(|(key, record)| {
+            let spec = record.map(|record| self.spec(&key, record)).transpose()?;
+            Ok((key, spec))
+        });
+        Ok(Earlier {
+            resources: specs.collect::<Result<_, LedgerError>>()?,
+            revoked,
+        })
+    }
+
+    /// Visits the changes of revisions in order. The callback must not call the store.
+    fn visit_changes(
+        &self,
+        from: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(u64, ChangeRecord),
+    ) -> Result<(), LedgerError> {
+        let mut failed = None;
+        self.store.scan(from, Some(end), &mut |key, bytes| {
+            match serde_json::from_slice(bytes) {
+                Ok(record) => visit(number(key), record),
+                Err(error) => failed = Some(Unreadable::new("change of a revision", error)),
+            }
+            failed.is_none()
+        })?;
+        failed.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Writes a revision with its changes, and deletes old revisions above the limit. Returns the oldest stored
+    /// revision.
+    pub(super) fn note(
+        &self,
+        batch: &mut Batch,
+        sources: &mut Sources<'_>,
+        noted: &Noted<'_>,
+        oldest: u64,
+    ) -> Result<u64, LedgerError> {
+        let revision = noted.revision;
+        batch.put(layout::revision(revision.id), to_bytes(revision));
+        for (at, change) in (0..).zip(&revision.changes) {
+            let record = |state: &State| {
+                let written = state.get(&change.key).filter(|stored| stored.revision > 0);
+                written.map(|stored| self.codec.record(stored))
+            };
+            let revoked = match change.key.kind {
+                Kind::Consumer => noted.revoked.to_vec(),
+                _ => Vec::new(),
+            };
+            let mut record = ChangeRecord {
+                change: change.clone(),
+                before: record(noted.before),
+                after: record(noted.after),
+                revoked,
+            };
+            record.records_mut().for_each(|r| sources.take_out(r));
+            batch.put(layout::change(revision.id, at), to_bytes(&record));
+        }
+        let kept_from = (revision.id + 1).saturating_sub(self.history);
+        let oldest = oldest.max(1);
+        let until = kept_from.min(oldest + AT_ONCE);
+        for id in oldest..until {
+            batch.delete(layout::revision(id));
+        }
+        if oldest < until {
+            let (from, end) = (layout::change(oldest, 0), layout::change(until, 0));
+            self.store.scan(&from, Some(&end), &mut |key, bytes| {
+                batch.delete(key);
+                if let Ok(mut record) = serde_json::from_slice::<ChangeRecord>(bytes) {
+                    record.records_mut().for_each(|r| sources.release(r));
+                }
+                true
+            })?;
+        }
+        Ok(until.max(oldest))
+    }
+
+    /// Re-encrypts the stored changes with the current key.
+    pub(super) fn reseal_changes(&self, batch: &mut Batch) -> Result<(), LedgerError> {
+        let prefix = layout::change(0, 0);
+        let mut failed = None;
+        let mut visit = |at: &[u8], bytes: &[u8]| {
+            let Ok(mut record) = serde_json::from_slice::<ChangeRecord>(bytes) else {
+                return true;
+            };
+            let key = record.change.key.clone();
+            let mut any = false;
+            for record in record.records_mut() {
+                match self.codec.resealed(&key, record) {
+                    Ok(Some(anew)) => {
+                        *record = anew;
+                        any = true;
+                    }
+                    Ok(None) => {}
+                    Err(error) => failed = Some(error),
+                }
+            }
+            if any {
+                batch.put(at, to_bytes(&record));
+            }
+            failed.is_none()
+        };
+        self.store
+            .scan(&prefix, Some(&layout::changes_end()), &mut visit)?;
+        failed.map_or(Ok(()), |e| Err(e.into()))
+    }
+}
+
+fn number(key: &[u8]) -> u64 {
+    let digits = key.len().checked_sub(12).and_then(|at| key.get(at..at + 8));
+    digits
+        .and_then(|d| d.try_into().ok())
+        .map_or(0, u64::from_be_bytes)
+}
+
+impl Serialize for Change {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_json().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Change {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Shown {
+            op: String,
+            kind: String,
+            key: String,
+        }
+        let Shown { op, kind, key } = Shown::deserialize(deserializer)?;
+        let wrong = |what| serde::de::Error::custom(format!("unknown {what}"));
+        let op = ["create", "update", "delete"]
+            .into_iter()
+            .find(|known| *known == op)
+            .ok_or_else(|| wrong("operation"))?;
+        let kind = Kind::parse(&kind).ok_or_else(|| wrong("kind"))?;
+        let key = match (kind, key.split_once('/')) {
+            (Kind::Namespace, _) => Key::namespace(&key),
+            (_, Some((namespace, name))) => Key::new(kind, namespace, name),
+            _ => return Err(wrong("key")),
+        };
+        Ok(Self { op, key })
+    }
+}

@@ -1,0 +1,113 @@
+//! The format of an entry of `credentials`: a credential with its times of expiry and creation.
+
+use crate::config::{TIME_FORMAT, parse_time};
+use dgate_core::consumer::Credential;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::{Deserialize, Deserializer, Error};
+use serde_json::{Map, Value as Json, json};
+use std::borrow::Cow;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+const EXPIRES_AT: &str = "expires_at";
+const CREATED_AT: &str = "created_at";
+
+/// The times of a credential.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    /// The time at which it expires.
+    pub(crate) expires_at: Option<OffsetDateTime>,
+    /// The time at which it was added. `None` if it is as old as its consumer.
+    pub(crate) created_at: Option<OffsetDateTime>,
+}
+
+/// A credential with its times.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) credential: Credential,
+    pub(crate) terms: Terms,
+}
+
+impl Entry {
+    /// The stored form.
+    pub(super) fn to_json(&self) -> Json {
+        let mut json = serde_json::to_value(&self.credential).expect("credentials are texts");
+        let times = [
+            (EXPIRES_AT, self.terms.expires_at),
+            (CREATED_AT, self.terms.created_at),
+        ];
+        for (name, time) in times {
+            // Cannot fail, because the years of all times that were read have four digits.
+            if let Some(text) = time.and_then(|time| time.format(&Rfc3339).ok()) {
+                json[name] = text.into();
+            }
+        }
+        json
+    }
+}
+
+impl<'de> Deserialize<'de> for Entry {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let mut fields = Map::deserialize(input)?;
+        let terms = Terms::take(&mut fields).map_err(D::Error::custom)?;
+        let credential = serde_json::from_value(fields.into()).map_err(D::Error::custom)?;
+        Ok(Self { credential, terms })
+    }
+}
+
+impl Terms {
+    /// Removes the times from the fields of an entry and returns them.
+    pub(super) fn take(fields: &mut Map<String, Json>) -> Result<Self, &'static str> {
+        let mut time = |name| match fields.remove(name) {
+            None | Some(Json::Null) => Ok(None),
+            Some(Json::String(text)) => parse_time(&text).map(Some),
+            Some(_) => Err("expected a time"),
+        };
+        Ok(Self {
+            expires_at: time(EXPIRES_AT)?,
+            created_at: time(CREATED_AT)?,
+        })
+    }
+}
+
+/// Adds `expires_at` to the schema of a credential.
+pub(super) fn with_expiry(schema: &mut Schema) {
+    let expiry = json!({
+        "type": ["string", "null"],
+        "format": TIME_FORMAT,
+        "description": "Time at which the credential expires. By default, it does not expire.",
+    });
+    add_field(schema, EXPIRES_AT, &expiry);
+}
+
+/// Adds a field to each branch of a schema, because each branch rejects unknown fields.
+fn add_field(schema: &mut Schema, name: &str, field: &Json) {
+    let branches = schema.get_mut("oneOf").and_then(Json::as_array_mut);
+    for branch in branches.into_iter().flatten() {
+        branch["properties"][name] = field.clone();
+    }
+}
+
+impl JsonSchema for Entry {
+    fn schema_name() -> Cow<'static, str> {
+        Credential::schema_name()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        concat!(module_path!(), "::Entry").into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = Credential::json_schema(generator);
+        with_expiry(&mut schema);
+        // Only stored entries have it.
+        let created = json!({
+            "type": "string",
+            "format": TIME_FORMAT,
+            "readOnly": true,
+            "description": "Time at which the credential was added. Set by the gateway.",
+        });
+        add_field(&mut schema, CREATED_AT, &created);
+        schema
+    }
+}

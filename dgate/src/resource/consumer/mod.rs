@@ -1,0 +1,199 @@
+//! The resource `consumer`: a user or program that sends requests.
+
+mod entry;
+mod revoked;
+#[cfg(feature = "admin")]
+mod wanted;
+
+pub(crate) use entry::{Entry, Terms};
+
+use super::declared::Declared;
+use super::{default_namespace, is_default};
+use crate::config::{Diagnostic, NAME, Node};
+use dgate_core::consumer::{Credential, CredentialId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value as Json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::SystemTime;
+
+/// A user or program that sends requests. Authentication plugins recognize it by its credentials.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Consumer {
+    /// Its namespace. Default: `default`.
+    #[serde(default = "default_namespace")]
+    #[schemars(regex(pattern = NAME))]
+    pub namespace: String,
+    /// Its name.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// Its credentials. They cannot be read back. A change without them keeps the stored ones, and an empty list
+    /// removes them.
+    #[serde(default, skip_serializing)]
+    #[schemars(with = "Option<Vec<Entry>>")]
+    pub credentials: Option<Vec<Credential>>,
+    /// The times of the credentials, without empty ones.
+    #[serde(skip)]
+    terms: BTreeMap<CredentialId, Terms>,
+    /// Its groups, for plugins and upstreams.
+    #[schemars(inner(regex(pattern = r"^[^,\x00-\x1f\x7f]+$")))]
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub groups: Vec<String>,
+    /// Additional data for modules.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub metadata: Map<String, Json>,
+    /// Labels, for filters and modules.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tags: Vec<String>,
+    /// Fields whose declared form differs from the one written here.
+    #[serde(skip)]
+    pub(super) declared: Declared,
+}
+
+impl<'de> Deserialize<'de> for Consumer {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        /// Its fields in JSON, where `credentials` include their times.
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Written {
+            #[serde(default = "default_namespace")]
+            namespace: String,
+            name: String,
+            #[serde(default)]
+            credentials: Option<Vec<Entry>>,
+            #[serde(default)]
+            groups: Vec<String>,
+            #[serde(default)]
+            metadata: Map<String, Json>,
+            #[serde(default)]
+            tags: Vec<String>,
+        }
+        let written = Written::deserialize(input)?;
+        let mut consumer = Self {
+            namespace: written.namespace,
+            name: written.name,
+            credentials: None,
+            terms: BTreeMap::new(),
+            groups: written.groups,
+            metadata: written.metadata,
+            tags: written.tags,
+            declared: Declared::default(),
+        };
+        if let Some(entries) = written.credentials {
+            consumer.set_entries(entries);
+        }
+        Ok(consumer)
+    }
+}
+
+impl Consumer {
+    /// Its credentials with their times.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
+        let all = self.credentials.iter().flatten();
+        all.map(|credential| Entry {
+            terms: self.terms_of(credential),
+            credential: credential.clone(),
+        })
+    }
+
+    fn terms_of(&self, credential: &Credential) -> Terms {
+        match self.terms.is_empty() {
+            true => Terms::default(),
+            false => self
+                .terms
+                .get(&credential.id())
+                .copied()
+                .unwrap_or_default(),
+        }
+    }
+
+    /// The value of `credentials` in JSON. Backups leave out the creation times, because the gateway that applies a backup
+    /// sets them, and older releases do not know them.
+    pub(super) fn credentials_json(&self, for_backup: bool) -> Option<Json> {
+        self.credentials.as_ref()?;
+        let entries = self.entries().map(|mut entry| {
+            if for_backup {
+                entry.terms.created_at = None;
+            }
+            entry.to_json()
+        });
+        Some(entries.collect())
+    }
+
+    /// The expiry times of the credentials that have one.
+    pub(crate) fn expiries(&self) -> impl Iterator<Item = (CredentialId, SystemTime)> + '_ {
+        let all = self.terms.iter();
+        all.filter_map(|(id, terms)| Some((id.clone(), terms.expires_at?.into())))
+    }
+
+    /// Replaces all credentials.
+    pub(crate) fn set_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        self.terms.clear();
+        let mut credentials = Vec::new();
+        for Entry { credential, terms } in entries {
+            if terms != Terms::default() {
+                self.terms.insert(credential.id(), terms);
+            }
+            credentials.push(credential);
+        }
+        self.credentials = Some(credentials);
+    }
+
+    /// Copies the credentials of another version of the consumer.
+    pub(super) fn keep_credentials(&mut self, of: &Self) {
+        self.credentials.clone_from(&of.credentials);
+        self.terms.clone_from(&of.terms);
+    }
+
+    /// Finds invalid credentials that the schema does not detect.
+    pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {
+        let all = self.credentials.iter().flatten().enumerate();
+        let wrong = all.filter_map(|(at, credential)| {
+            let (field, detail) = problem(credential)?;
+            let pointer = format!("/credentials/{at}{field}");
+            let detail = format!("consumer {}/{}: {detail}", self.namespace, self.name);
+            Some(Diagnostic {
+                pointer: format!("{prefix}{pointer}"),
+                ..node.diagnose(&pointer, detail)
+            })
+        });
+        wrong.collect()
+    }
+}
+
+/// Checks a credential beyond its schema. Returns a pointer to the invalid field and an error message.
+fn problem(credential: &Credential) -> Option<(String, String)> {
+    match credential {
+        Credential::Basic(basic) => {
+            let detail = match (&basic.password, &basic.password_hash) {
+                (Some(_), None) | (None, Some(_)) => return None,
+                (Some(_), Some(_)) => "`password` and `password_hash` exclude each other",
+                (None, None) => "expected `password` or `password_hash`",
+            };
+            Some(("/basic".to_owned(), detail.to_owned()))
+        }
+        #[cfg(any(feature = "admin", feature = "plugins"))]
+        Credential::Jwt(jwt) => {
+            let error = dgate_core::jwt::check(jwt).err()?;
+            Some((format!("/jwt{}", error.pointer()), error.to_string()))
+        }
+        _ => None,
+    }
+}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hidden = self.credentials.as_ref().map(|all| vec!["…"; all.len()]);
+        f.debug_struct("Consumer")
+            .field("namespace", &self.namespace)
+            .field("name", &self.name)
+            .field("credentials", &hidden)
+            .field("groups", &self.groups)
+            .field("metadata", &self.metadata)
+            .field("tags", &self.tags)
+            .finish()
+    }
+}

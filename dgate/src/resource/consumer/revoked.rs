@@ -1,0 +1,71 @@
+//! Keeps removed credentials out of rollbacks, because they may have been removed after a leak.
+
+use super::Consumer;
+use dgate_core::consumer::Credential;
+use std::collections::BTreeSet;
+
+/// A keyed digest.
+type Digest<'a> = &'a dyn Fn(&str) -> String;
+
+impl Consumer {
+    /// Identifies a removed credential without revealing it. API keys are identified by the key. Other credentials are
+    /// identified by their user name or id, so that earlier secrets with the same name are removed too.
+    pub(crate) fn revocation(&self, credential: &Credential, digest: Digest<'_>) -> String {
+        let (namespace, consumer, id) = (&self.namespace, &self.name, credential.id());
+        let name = match credential {
+            Credential::Key(key) => key,
+            _ => &id.text,
+        };
+        // Unambiguous, because the first parts cannot contain line breaks.
+        digest(&format!(
+            "revoked\n{namespace}/{consumer}\n{}\n{name}",
+            id.kind
+        ))
+    }
+
+    /// Removes the credentials with these [revocations](Self::revocation).
+    pub(crate) fn without_revoked(&mut self, revoked: &BTreeSet<String>, digest: Digest<'_>) {
+        if self.credentials.is_none() || revoked.is_empty() {
+            return;
+        }
+        let mut kept: Vec<_> = self.entries().collect();
+        kept.retain(|one| !revoked.contains(&self.revocation(&one.credential, digest)));
+        self.set_entries(kept);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value as Json, json};
+
+    fn consumer(name: &str, credentials: Json) -> Consumer {
+        let json = json!({"name": name, "credentials": credentials});
+        serde_json::from_value(json).unwrap()
+    }
+
+    fn keyed(text: &str) -> String {
+        format!("digest of {text}")
+    }
+
+    #[test]
+    fn removes_revoked_credentials_and_earlier_passwords_of_the_same_user() {
+        let now =
+            json!([{"key": "leaked"}, {"basic": {"username": "ann", "password_hash": "$2b$new"}}]);
+        let now = consumer("ann", now);
+        let names = now.credentials.iter().flatten();
+        let revoked = names.map(|one| now.revocation(one, &keyed)).collect();
+        let then = json!([
+            {"key": "leaked"},
+            {"key": "kept"},
+            {"basic": {"username": "ann", "password_hash": "$2b$old"}, "expires_at": "2030-01-31T12:00:00Z"},
+            {"jwt": {"key": "ann", "secret": "another kind of credential of ann"}},
+        ]);
+        let mut restored = consumer("ann", then.clone());
+        restored.without_revoked(&revoked, &keyed);
+        assert!(restored == consumer("ann", json!([then[1], then[3]])));
+        let mut of_another = consumer("bob", then.clone());
+        of_another.without_revoked(&revoked, &keyed);
+        assert!(of_another == consumer("bob", then));
+    }
+}

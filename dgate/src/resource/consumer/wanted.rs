@@ -1,0 +1,100 @@
+//! The format of a new credential in the Admin API: an entry of `credentials`, or a request to generate a key.
+
+use super::entry::with_expiry;
+use super::{Consumer, Entry, Terms, problem};
+use crate::config::{Diagnostic, Node, schema_of, typed};
+use dgate_core::consumer::{Credential, CredentialId};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::{Deserialize, Deserializer, Error};
+use serde_json::{Map, Value as Json, json};
+use std::borrow::Cow;
+use std::sync::Arc;
+use time::OffsetDateTime;
+
+const GENERATE: &str = "generate";
+
+/// A new credential.
+pub(crate) struct Wanted {
+    /// `None` if the gateway has to generate an API key.
+    pub(crate) credential: Option<Credential>,
+    /// The time at which it expires.
+    pub(crate) expires_at: Option<OffsetDateTime>,
+}
+
+impl Consumer {
+    /// Reads a new credential.
+    ///
+    /// # Errors
+    /// All invalid fields.
+    pub(crate) fn read_wanted(node: &Node) -> Result<Wanted, Vec<Diagnostic>> {
+        let wanted: Wanted = typed(node)?;
+        match wanted.credential.as_ref().and_then(problem) {
+            Some((pointer, detail)) => Err(vec![node.diagnose(&pointer, detail)]),
+            None => Ok(wanted),
+        }
+    }
+
+    /// The schema of a new credential.
+    pub(crate) fn wanted_schema() -> Arc<Json> {
+        schema_of::<Wanted>()
+    }
+
+    /// Adds a credential.
+    pub(crate) fn add_credential(
+        &mut self,
+        credential: Credential,
+        expires_at: Option<OffsetDateTime>,
+    ) {
+        let terms = Terms {
+            expires_at,
+            ..Terms::default()
+        };
+        let new = Entry { credential, terms };
+        let all: Vec<_> = self.entries().chain([new]).collect();
+        self.set_entries(all);
+    }
+
+    /// Removes a credential.
+    pub(crate) fn remove_credential(&mut self, id: &CredentialId) {
+        let others = self.entries().filter(|entry| entry.credential.id() != *id);
+        let others: Vec<_> = others.collect();
+        self.set_entries(others);
+    }
+}
+
+impl<'de> Deserialize<'de> for Wanted {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let mut fields = Map::deserialize(input)?;
+        let terms = Terms::take(&mut fields).map_err(D::Error::custom)?;
+        let credential = match fields.contains_key(GENERATE) {
+            true => None,
+            false => Some(serde_json::from_value(fields.into()).map_err(D::Error::custom)?),
+        };
+        Ok(Self {
+            credential,
+            expires_at: terms.expires_at,
+        })
+    }
+}
+
+impl JsonSchema for Wanted {
+    fn schema_name() -> Cow<'static, str> {
+        "NewCredential".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = Credential::json_schema(generator);
+        schema.insert("description".to_owned(), "A credential to add.".into());
+        if let Some(Json::Array(kinds)) = schema.get_mut("oneOf") {
+            kinds.push(json!({
+                "type": "object",
+                "description": "A new API key.",
+                "properties": {GENERATE: {"type": "string", "enum": ["key"]}},
+                "required": [GENERATE],
+                "additionalProperties": false,
+            }));
+        }
+        with_expiry(&mut schema);
+        schema
+    }
+}

@@ -1,0 +1,207 @@
+//! Keeps the declared form of resources: `60s` stays `60s`, and `retry: {attempts: 1}` is stored without the defaults
+//! of this release, so that the defaults of later releases apply.
+//!
+//! A resource stores only the fields that serde would write differently.
+
+use super::{Kind, Spec};
+use crate::config::Node;
+use serde_json::{Map, Value as Json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// The declared form of the top-level fields for which serde writes something else.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Declared(Option<Arc<BTreeMap<String, Field>>>);
+
+#[derive(PartialEq)]
+struct Field {
+    /// The output of serde, or `None` for a default. If a program changes the field, the output differs, and the
+    /// declared form is no longer valid.
+    written: Option<Json>,
+    declared: Json,
+}
+
+impl fmt::Debug for Declared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fields = self.0.iter().flat_map(|fields| fields.keys());
+        f.debug_list().entries(fields).finish()
+    }
+}
+
+impl Declared {
+    fn of(node: &Node, written: &Map<String, Json>, sensitive: Option<&str>) -> Self {
+        let mut json = node.to_json();
+        if let Some(pointer) = sensitive
+            && let Some((above, last)) = pointer.rsplit_once('/')
+            && let Some(Json::Object(fields)) = json.pointer_mut(above)
+        {
+            fields.remove(last);
+        }
+        let Json::Object(fields) = json else {
+            return Self::default();
+        };
+        let differ = fields.into_iter().filter_map(|(name, declared)| {
+            let written = written.get(&name);
+            let differs = !declared.is_null() && written != Some(&declared);
+            differs.then(|| {
+                let written = written.cloned();
+                (name, Field { written, declared })
+            })
+        });
+        let differ: BTreeMap<_, _> = differ.collect();
+        Self((!differ.is_empty()).then(|| Arc::new(differ)))
+    }
+
+    /// Restores the declared form in the output of serde.
+    fn restore(&self, json: &mut Json) {
+        for (name, field) in self.0.iter().flat_map(|fields| fields.iter()) {
+            if json.get(name) == field.written.as_ref() {
+                json[name] = field.declared.clone();
+            }
+        }
+    }
+}
+
+impl Spec {
+    /// Stores the declared form. `node` is the input of the resource.
+    pub(super) fn remember_declared(&mut self, node: &Node) {
+        if let Json::Object(written) = self.written() {
+            let declared = Declared::of(node, &written, sensitive_pointer(self.key().kind));
+            if let Some(place) = self.declared_mut() {
+                *place = declared;
+            }
+        }
+    }
+
+    /// The declared fields, without defaults and sensitive fields.
+    pub fn to_json(&self) -> Json {
+        let mut json = self.written();
+        if let Some(declared) = self.declared() {
+            declared.restore(&mut json);
+        }
+        json
+    }
+
+    /// The fields as serde writes them.
+    fn written(&self) -> Json {
+        let json = match self {
+            Self::Namespace(n) => serde_json::to_value(n),
+            Self::Secret(s) => serde_json::to_value(s),
+            Self::Collection(c) => serde_json::to_value(c),
+            Self::Consumer(c) => serde_json::to_value(c),
+            Self::Domain(d) => serde_json::to_value(d),
+            Self::Service(s) => serde_json::to_value(s),
+            Self::Module(m) => serde_json::to_value(m),
+            Self::Route(r) => serde_json::to_value(r),
+            Self::Document(d) => serde_json::to_value(d),
+        };
+        json.expect("resources hold strings, numbers, lists and maps with string keys")
+    }
+
+    fn declared(&self) -> Option<&Declared> {
+        Some(match self {
+            Self::Namespace(n) => &n.declared,
+            Self::Secret(s) => &s.declared,
+            Self::Collection(c) => &c.declared,
+            Self::Consumer(c) => &c.declared,
+            Self::Domain(d) => &d.declared,
+            Self::Service(s) => &s.declared,
+            Self::Module(m) => &m.declared,
+            Self::Route(r) => &r.declared,
+            Self::Document(_) => return None,
+        })
+    }
+
+    fn declared_mut(&mut self) -> Option<&mut Declared> {
+        Some(match self {
+            Self::Namespace(n) => &mut n.declared,
+            Self::Secret(s) => &mut s.declared,
+            Self::Collection(c) => &mut c.declared,
+            Self::Consumer(c) => &mut c.declared,
+            Self::Domain(d) => &mut d.declared,
+            Self::Service(s) => &mut s.declared,
+            Self::Module(m) => &mut m.declared,
+            Self::Route(r) => &mut r.declared,
+            Self::Document(_) => return None,
+        })
+    }
+}
+
+/// The JSON pointer of the sensitive field.
+fn sensitive_pointer(kind: Kind) -> Option<&'static str> {
+    match kind {
+        Kind::Secret => Some("/data"),
+        Kind::Domain => Some("/key"),
+        Kind::Service => Some("/tls/client_key"),
+        Kind::Consumer => Some("/credentials"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn read(kind: Kind, json: &Json) -> Spec {
+        Spec::read(kind, &Node::from_json(json), "").unwrap()
+    }
+
+    #[test]
+    fn keeps_the_declared_form() {
+        let declared = json!({"namespace": "n", "name": "s", "urls": ["http://a"], "timeouts": {"request": "60s"},
+            "retry": {"attempts": 1}, "preserve_host": false, "tags": []});
+        let spec = read(Kind::Service, &declared);
+        assert_eq!(spec.to_json(), declared);
+        // A stored resource is read in the same way.
+        assert_eq!(read(Kind::Service, &spec.to_json()), spec);
+        let plain = read(
+            Kind::Service,
+            &json!({"name": "s", "urls": ["http://a"], "retry": null}),
+        );
+        let shown = json!({"namespace": "default", "name": "s", "urls": ["http://a"]});
+        assert_eq!(plain.to_json(), shown);
+    }
+
+    #[test]
+    fn a_changed_field_loses_its_declared_form() {
+        let declared = json!({"name": "r", "paths": ["/"], "strip_path": false, "timeouts": {"request": "60s"}});
+        let mut spec = read(Kind::Route, &declared);
+        if let Spec::Route(route) = &mut spec {
+            route.strip_path = true;
+        }
+        let json = spec.to_json();
+        assert_eq!(
+            (&json["strip_path"], &json["timeouts"]["request"]),
+            (&json!(true), &json!("60s"))
+        );
+    }
+
+    #[test]
+    fn omits_sensitive_fields() {
+        let tls = json!({"client_cert": "c", "client_key": "hush", "skip_verify": false});
+        for (kind, json) in [
+            (
+                Kind::Service,
+                json!({"name": "s", "urls": ["https://a"], "tls": tls}),
+            ),
+            (
+                Kind::Secret,
+                json!({"name": "s", "data": "hush", "tags": []}),
+            ),
+            (
+                Kind::Consumer,
+                json!({"name": "c", "credentials": [{"key": "hush"}], "tags": []}),
+            ),
+            (
+                Kind::Domain,
+                json!({"name": "d", "patterns": ["a"], "key": "hush", "tags": []}),
+            ),
+        ] {
+            let spec = read(kind, &json);
+            assert!(!spec.to_json().to_string().contains("hush"), "{kind}");
+            assert!(!format!("{spec:?}").contains("hush"), "{kind}");
+        }
+    }
+}

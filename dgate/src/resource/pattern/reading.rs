@@ -1,0 +1,273 @@
+//! Finds the different ways in which servers interpret a path. An upstream could otherwise serve a path that DGate
+//! protects, because both read it differently.
+//!
+//! | request path | some servers read | |
+//! | --- | --- | --- |
+//! | `/admin%2Fx`, `/admin%5Cx`, `/admin\x` | `/admin/x` | [`SLASH`], [`BACKSLASH`] |
+//! | `/admin;v=1/x` | `/admin/x` | [`PARAMETERS`] |
+//! | `/%2561dmin/x` | `/admin/x` | [`TWICE`] |
+//! | `/x/..;/admin`, `/x//../admin` | `/admin` | [`is_ambiguous`] |
+//!
+//! These functions are only used for paths that are not [plain](super::path::is_plain), which are rare.
+
+use std::borrow::Cow;
+
+use super::path::{escape, is_dot_segment, normalize, push_normal};
+
+/// An encoded slash separates segments.
+pub(crate) const SLASH: u8 = 1;
+/// A backslash separates segments, as on Windows.
+pub(crate) const BACKSLASH: u8 = 2;
+/// The text after a `;` does not belong to the segment, as in Java.
+pub(crate) const PARAMETERS: u8 = 4;
+/// Escapes are decoded twice.
+pub(crate) const TWICE: u8 = 8;
+
+/// A possible interpretation of a path.
+pub(crate) struct Reading {
+    /// The normalized path.
+    pub(crate) path: String,
+    /// Whether it contained dot segments.
+    pub(crate) dots: bool,
+    /// Whether the dot segments lead above the root or are [ambiguous](is_ambiguous).
+    pub(crate) lost: bool,
+}
+
+/// The alternative readings of a path, each as a combination of the flags above.
+pub(crate) fn others(path: &str) -> impl Iterator<Item = u8> {
+    let once = undone(path);
+    let mut all = if once.len() < path.len() { TWICE } else { 0 };
+    for (at, byte) in once.bytes().enumerate() {
+        all |= match escape(once.as_bytes(), at).unwrap_or(byte) {
+            b'/' if byte == b'%' => SLASH,
+            b'\\' => BACKSLASH,
+            b';' => PARAMETERS,
+            _ => 0,
+        };
+    }
+    (1..=all).filter(move |reading| reading & !all == 0)
+}
+
+/// Interprets the path in one of its [alternative readings](others).
+pub(crate) fn read(path: &str, reading: u8) -> Reading {
+    let path = match reading & TWICE {
+        0 => Cow::Borrowed(path),
+        _ => undone(path),
+    };
+    let mut text = String::with_capacity(path.len());
+    let mut named = true;
+    let mut left = &*path;
+    while let Some(first) = left.chars().next() {
+        let value = escape(left.as_bytes(), 0);
+        let (part, rest) = left.split_at(value.map_or(first.len_utf8(), |_| 3));
+        left = rest;
+        match value.map_or(first, char::from) {
+            '/' if value.is_none() || reading & SLASH != 0 => {
+                text.push('/');
+                named = true;
+            }
+            '\\' if reading & BACKSLASH != 0 => {
+                text.push('/');
+                named = true;
+            }
+            ';' if reading & PARAMETERS != 0 => named = false,
+            _ if named => text.push_str(part),
+            _ => {}
+        }
+    }
+    let dots = text.split('/').any(is_dot_segment);
+    Reading {
+        dots,
+        lost: dots && (climbs(&text) || is_ambiguous(&text)),
+        path: normalize(&merged(&text)).into_owned(),
+    }
+}
+
+/// Whether servers interpret the dot segments of a path differently. This concerns `..` after a double slash, which
+/// removes either the empty segment or the one before it, and `..;`, which is either a name or `..`.
+pub(crate) fn is_ambiguous(path: &str) -> bool {
+    // Two encoded dots have six bytes.
+    let hidden = |segment: &str| {
+        let ends = |at: usize| {
+            let byte = segment.as_bytes().get(at).copied();
+            byte == Some(b';') || escape(segment.as_bytes(), at) == Some(b';')
+        };
+        (1..=6).any(|at| ends(at) && segment.get(..at).is_some_and(is_dot_segment))
+    };
+    if path.split('/').any(hidden) {
+        return true;
+    }
+    path.contains("//")
+        && path.split('/').any(is_dot_segment)
+        && merged(&normalize(path)) != normalize(&merged(path))
+}
+
+/// Whether dot segments lead above the root.
+pub(crate) fn climbs(path: &str) -> bool {
+    let mut depth = 0_usize;
+    for segment in path.split('/').filter(|segment| !segment.is_empty()) {
+        match (is_dot_segment(segment), segment.len()) {
+            (false, _) => depth += 1,
+            // A segment of length 1 or 3 is `.` or `%2e`.
+            (true, 1 | 3) => {}
+            (true, _) if depth == 0 => return true,
+            (true, _) => depth -= 1,
+        }
+    }
+    false
+}
+
+/// Normalizes a path whose dot segments are ordinary names, as in keys of S3. Dot segments at the start are removed,
+/// because no name starts with them.
+pub(crate) fn literal(path: &str) -> String {
+    let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+    let mut out = String::with_capacity(path.len());
+    let first = segments.by_ref().find(|segment| !is_dot_segment(segment));
+    for segment in first.into_iter().chain(segments) {
+        out.push('/');
+        push_normal(&mut out, segment);
+    }
+    if out.is_empty() || path.ends_with('/') {
+        out.push('/');
+    }
+    out
+}
+
+/// Normalizes the first segments of a path, and merges repeated slashes between them. The rest is unchanged.
+pub(crate) fn with_normal_start(path: &str, segments: usize) -> Cow<'_, str> {
+    let mut out = String::new();
+    let mut left = path;
+    for _ in 0..segments {
+        let name = left.trim_start_matches('/');
+        let end = name.find('/').unwrap_or(name.len());
+        out.push('/');
+        push_normal(&mut out, &name[..end]);
+        left = &name[end..];
+    }
+    if path.starts_with(&out) && path.len() == out.len() + left.len() {
+        return Cow::Borrowed(path);
+    }
+    Cow::Owned(out + left)
+}
+
+/// Replaces repeated slashes by one.
+fn merged(path: &str) -> Cow<'_, str> {
+    if !path.contains("//") {
+        return Cow::Borrowed(path);
+    }
+    let mut out = String::with_capacity(path.len());
+    for character in path.chars() {
+        if character != '/' || !out.ends_with('/') {
+            out.push(character);
+        }
+    }
+    Cow::Owned(out)
+}
+
+/// Replaces `%25` by `%` until no `%25` is left.
+fn undone(path: &str) -> Cow<'_, str> {
+    let mut parts = path.split("%25");
+    let mut out = parts.next().unwrap_or_default().to_owned();
+    if out.len() == path.len() {
+        return Cow::Borrowed(path);
+    }
+    for part in parts {
+        out.push('%');
+        out.push_str(part.trim_start_matches("25"));
+    }
+    Cow::Owned(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn readings(path: &str) -> Vec<String> {
+        let all = others(path).map(|reading| read(path, reading).path);
+        let mut all: Vec<String> = all.filter(|other| *other != normalize(path)).collect();
+        all.sort();
+        all.dedup();
+        all
+    }
+
+    #[test]
+    fn finds_all_readings_of_a_path() {
+        for (path, expected) in [
+            ("/a%20b/%C3%BC", &[][..]),
+            ("/admin%2Fx", &["/admin/x"]),
+            ("/admin%2fx", &["/admin/x"]),
+            ("/x%2F..%2Fadmin", &["/admin"]),
+            ("/admin%5cx", &["/admin/x"]),
+            ("/x/..\\admin", &["/admin"]),
+            ("/admin;v=1/x", &["/admin/x"]),
+            ("/admin%3Bv/x", &["/admin/x"]),
+            ("/%2561dmin", &["/admin"]),
+            ("/%252561dmin", &["/admin"]),
+            ("/a;b%2Fc", &["/a", "/a/c", "/a;b/c"]),
+            ("/ü;ü/%2F", &["/%C3%BC/", "/%C3%BC/%2F", "/%C3%BC;%C3%BC/"]),
+        ] {
+            assert_eq!(readings(path), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn finds_ambiguous_dot_segments() {
+        for path in [
+            "/x//../admin",
+            "/x/..;/admin",
+            "/x/%2e.;v=1/a",
+            "/.;/a",
+            "/x/..%3b/a",
+            "/a//..",
+        ] {
+            assert!(is_ambiguous(path), "{path}");
+        }
+        for path in [
+            "/x/..//admin",
+            "//a/../b",
+            "//../a",
+            "/a..;b",
+            "/a;b=..",
+            "/a//./b",
+            "/..",
+            "/...",
+        ] {
+            assert!(!is_ambiguous(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn finds_dot_segments_that_lead_above_the_root() {
+        for path in ["/..", "/a/../../b", "/a//%2e%2e/..", "/./.."] {
+            assert!(climbs(path), "{path}");
+        }
+        for path in ["/", "/a/..", "/a/b/../../c", "/a/./b/../.."] {
+            assert!(!climbs(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn literal_paths_keep_dot_segments() {
+        for (path, expected) in [
+            ("/b/a/../c", "/b/a/../c"),
+            ("/b//%2e%2E/%63/", "/b/../c/"),
+            ("/../b/x", "/b/x"),
+            ("/..", "/"),
+        ] {
+            assert_eq!(literal(path), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn normalizes_only_the_first_segments() {
+        for (path, segments, expected) in [
+            ("/api/a//%62", 1, "/api/a//%62"),
+            ("//%61pi//v1//%62", 2, "/api/v1//%62"),
+            ("/api", 1, "/api"),
+            ("//api/", 1, "/api/"),
+            ("//x", 0, "//x"),
+        ] {
+            assert_eq!(with_normal_start(path, segments), expected, "{path}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! A rollout: a change that serves a share of the traffic before it is committed. It is part of the
+//! [`State`](super::State), but not of its hash or its revisions.
+
+mod settings;
+
+pub(crate) use settings::{Guard, OnFailure, Percent, Settings};
+
+use super::{Key, Kind, Spec, rfc3339};
+use crate::config::Node;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde_json::{Value as Json, json};
+use std::sync::Arc;
+use time::OffsetDateTime;
+
+/// A rollout as it is stored and replicated.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Rollout {
+    pub(crate) id: u64,
+    pub(crate) settings: Settings,
+    pub(crate) status: Status,
+    /// The index in `settings.steps`.
+    pub(crate) step: usize,
+    /// Increases with each step and each `resume`. Figures belong to one round.
+    pub(crate) round: u64,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(crate) round_at: OffsetDateTime,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(crate) created_at: OffsetDateTime,
+    #[serde(with = "time::serde::rfc3339")]
+    pub(crate) updated_at: OffsetDateTime,
+    pub(crate) author: String,
+    pub(crate) base_revision: u64,
+    /// The revision that completed it.
+    pub(crate) revision: Option<u64>,
+    pub(crate) reason: Option<String>,
+    /// The list of changes, as in the response of `apply`.
+    pub(crate) changes: Json,
+    /// The resources that differ from the live ones. Empty after the end.
+    pub(crate) candidate: Specs,
+    /// The figures at the end.
+    pub(crate) figures: Option<Json>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Status {
+    Running,
+    Paused,
+    Completed,
+    RolledBack,
+    Aborted,
+}
+
+/// Resources that are written with their sensitive fields.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Specs(pub(crate) Arc<[Spec]>);
+
+impl Rollout {
+    /// Whether the candidate serves requests.
+    pub(crate) fn is_active(&self) -> bool {
+        matches!(self.status, Status::Running | Status::Paused)
+    }
+
+    /// The share of the current step.
+    pub(crate) fn share(&self) -> Percent {
+        let share = self.settings.steps.get(self.step);
+        share.copied().unwrap_or_default()
+    }
+
+    /// The earliest time for the next step, while it is running.
+    pub(crate) fn next_at(&self) -> Option<OffsetDateTime> {
+        let interval = self.settings.interval.get().try_into().ok()?;
+        let at = self.round_at.checked_add(interval)?;
+        (self.status == Status::Running).then_some(at)
+    }
+
+    /// The keys of the candidate's resources.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.candidate.0.iter().map(Spec::key)
+    }
+
+    /// The rollout as in the Admin API. `figures` are used unless it has ended with its own.
+    pub(crate) fn to_json(&self, figures: Json) -> Json {
+        let mut json = json!({
+            "id": self.id,
+            "status": self.status,
+            "step": self.step,
+            "share": if self.status == Status::Completed { Percent::ALL } else { self.share() },
+            "created_at": rfc3339(self.created_at),
+            "updated_at": rfc3339(self.updated_at),
+            "next_at": self.next_at().map(rfc3339),
+            "author": self.author,
+            "base_revision": self.base_revision,
+            "revision": self.revision,
+            "reason": self.reason,
+            "changes": self.changes,
+            "figures": self.figures.clone().unwrap_or(figures),
+        });
+        if let (Json::Object(fields), Json::Object(settings)) = (&mut json, json!(self.settings)) {
+            fields.extend(settings);
+        }
+        json
+    }
+}
+
+impl Serialize for Specs {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let written = |spec: &Spec| (spec.key().kind.singular(), spec.to_whole_json());
+        serializer.collect_seq(self.0.iter().map(written))
+    }
+}
+
+impl<'de> Deserialize<'de> for Specs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let read = |(name, json): (String, Json)| {
+            Kind::parse(&name)
+                .and_then(|kind| Spec::stored(kind, &Node::from_json(&json)).ok())
+                .ok_or_else(|| de::Error::custom(format!("a {name} is not valid in this release")))
+        };
+        let all = Vec::deserialize(deserializer)?.into_iter().map(read);
+        all.collect::<Result<_, _>>().map(Self)
+    }
+}

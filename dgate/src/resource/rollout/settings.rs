@@ -1,0 +1,200 @@
+//! The settings of a rollout: its steps, the choice of clients, and its guard.
+
+use crate::config::{Diagnostic, Duration, Limit, NAME, Span};
+use dgate_core::upstream::HashKey;
+use http::{HeaderName, HeaderValue};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::fmt;
+
+/// The longest interval in seconds: 30 days.
+const MAX_INTERVAL: u64 = 30 * 24 * 3600;
+
+/// The settings of a rollout.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Settings {
+    /// The namespace. It has one rollout at a time.
+    #[schemars(pattern(NAME))]
+    pub(crate) namespace: String,
+    /// Increasing shares of the traffic. After the last step, the change is committed.
+    #[schemars(length(min = 1, max = 100))]
+    pub(crate) steps: Vec<Percent>,
+    /// Minimum time in each step, from 1 second to 30 days.
+    pub(crate) interval: Duration,
+    /// The key that keeps a client on one version. Requests without it are assigned by address.
+    pub(crate) sticky: Sticky,
+    /// Requests with this header always get the candidate.
+    pub(crate) preview: Option<Preview>,
+    /// How much worse than the live version the candidate may be.
+    pub(crate) guard: Guard,
+    /// The action when the guard fires.
+    pub(crate) on_failure: OnFailure,
+    /// Comment for the revision.
+    #[schemars(length(max = 4096))]
+    pub(crate) message: String,
+}
+
+/// A header that selects the candidate.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Preview {
+    /// Name of the header.
+    #[schemars(length(max = 256))]
+    pub(crate) header: String,
+    /// Its value.
+    #[schemars(length(min = 1, max = 1024))]
+    pub(crate) value: String,
+}
+
+/// How much worse than the live version the candidate may be in one step. `none` turns a check off.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Guard {
+    /// Number of requests that the candidate needs in each step.
+    pub(crate) min_requests: u64,
+    /// Additional 5xx responses and gateway errors, in percentage points.
+    pub(crate) error_ratio: Limit<Percent>,
+    /// Relative increase of the 99th percentile of the time to the response head.
+    pub(crate) latency_p99: Limit<Percent>,
+    /// Number of additional requests in which a module exceeds a limit.
+    pub(crate) module_limits: Limit<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum OnFailure {
+    Rollback,
+    Pause,
+}
+
+/// A percentage with up to two decimals, in hundredths.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Percent(pub(crate) u32);
+
+/// The part of a request that chooses its version. `None`: each request is assigned at random.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Sticky(pub(crate) Limit<HashKey>);
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            namespace: "default".to_owned(),
+            steps: vec![Percent(100), Percent(1000), Percent(5000)],
+            interval: Duration::from_secs(300),
+            sticky: Sticky(Limit::Of(HashKey::ClientIp)),
+            preview: None,
+            guard: Guard::default(),
+            on_failure: OnFailure::Rollback,
+            message: String::new(),
+        }
+    }
+}
+
+impl Default for Guard {
+    fn default() -> Self {
+        Self {
+            min_requests: 200,
+            error_ratio: Limit::Of(Percent(100)),
+            latency_p99: Limit::Of(Percent(2000)),
+            module_limits: Limit::Of(0),
+        }
+    }
+}
+
+impl Settings {
+    /// The errors that the schema cannot express.
+    pub(crate) fn check(&self) -> Vec<Diagnostic> {
+        let mut errors = Vec::new();
+        let mut error = |at: &str, text: &str| errors.push(Diagnostic::new(at, Span::NONE, text));
+        for (at, share) in self.steps.iter().enumerate() {
+            let pointer = format!("/steps/{at}");
+            if *share > Percent::ALL {
+                error(&pointer, &format!("step {share} is above 100%"));
+            } else if let Some(before) = self.steps[..at].last().filter(|before| *before >= share) {
+                let text = format!("steps must increase, but {share} follows {before}");
+                error(&pointer, &text);
+            }
+        }
+        if !(1..=MAX_INTERVAL).contains(&self.interval.as_secs()) {
+            error("/interval", "interval must be from 1 second to 30 days");
+        }
+        if self.guard.error_ratio.get() > Some(Percent::ALL) {
+            error(
+                "/guard/error_ratio",
+                "error_ratio is above 100%: use `none`",
+            );
+        }
+        if let Some(preview) = &self.preview {
+            if preview.header.parse::<HeaderName>().is_err() {
+                error("/preview/header", "invalid header name");
+            }
+            if preview.value.parse::<HeaderValue>().is_err() {
+                error("/preview/value", "invalid header value");
+            }
+        }
+        errors
+    }
+}
+
+impl Percent {
+    pub(crate) const ALL: Self = Self(10_000);
+
+    /// 1 for `100%`.
+    pub(crate) fn ratio(self) -> f64 {
+        f64::from(self.0) / f64::from(Self::ALL.0)
+    }
+}
+
+impl TryFrom<String> for Percent {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let number = text.strip_suffix('%').and_then(|n| n.parse::<f64>().ok());
+        let number = number.ok_or("invalid percentage")?;
+        Ok(Self((number * 100.0).round() as u32))
+    }
+}
+
+impl From<Percent> for String {
+    fn from(percent: Percent) -> Self {
+        percent.to_string()
+    }
+}
+
+impl fmt::Display for Percent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}%", f64::from(self.0) / 100.0)
+    }
+}
+
+impl JsonSchema for Percent {
+    fn schema_name() -> Cow<'static, str> {
+        "Percent".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": "string",
+            "pattern": r"^[0-9]{1,6}(\.[0-9]{1,2})?%$",
+            "x-expect": "a percentage such as `10%` or `0.25%`",
+        })
+    }
+}
+
+impl JsonSchema for Sticky {
+    fn schema_name() -> Cow<'static, str> {
+        "Sticky".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": "string",
+            "pattern": "^(client_ip|consumer|none|(header|cookie):[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256})$",
+            "x-expect": "`client_ip`, `consumer`, `header:NAME`, `cookie:NAME` or `none`",
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! The end of an HTTP/1 connection: sends what is left, shuts the write side down, and discards what the client still
+//! sends.
+//!
+//! hyper does not do this. Closing a socket with unread data resets the connection, and a client that is reset can lose
+//! the response.
+
+use super::wire::{Transport, Wire};
+use bytes::{Buf, Bytes};
+use dgate_core::alive::Watch;
+use dgate_core::batch;
+use std::mem::{MaybeUninit, replace};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::ReadBuf;
+
+/// How much of a refused upload is discarded, so that the client reads its response.
+const LINGER_BYTES: usize = 256 * 1024 * 1024;
+/// What one read of it takes.
+const LINGER_READ: usize = 16 * 1024;
+
+/// A connection that ends.
+#[derive(Debug)]
+pub(super) struct Farewell<S> {
+    stream: S,
+    out: Bytes,
+    linger: bool,
+    /// The kernel has everything that was to be sent.
+    sent: bool,
+    /// The write side is shut down. TLS always does so, to send `close_notify`. TCP does so by closing, which saves a
+    /// system call, unless it lingers.
+    shut: bool,
+    polite: bool,
+    budget: usize,
+    watch: Option<Watch>,
+    /// Bytes to send and to discard at the last [`Self::has_moved`].
+    left: usize,
+}
+
+impl<S: Transport> Farewell<S> {
+    /// With `linger`, more of the request may arrive that nobody reads.
+    pub(super) fn new(wire: Wire<S>, out: Bytes, linger: bool) -> Self {
+        let (stream, watch, polite) = wire.into_parts();
+        Self {
+            stream,
+            left: out.len() + LINGER_BYTES,
+            out,
+            linger,
+            sent: false,
+            shut: false,
+            polite,
+            budget: LINGER_BYTES,
+            watch,
+        }
+    }
+
+    /// Whether everything has been sent. The connection then only waits for the client.
+    pub(super) fn is_sent(&self) -> bool {
+        self.sent
+    }
+
+    /// Whether bytes were sent, acknowledged or discarded since the last call.
+    pub(super) fn has_moved(&mut self) -> bool {
+        let left = self.out.len() + self.budget;
+        let acknowledged = match (&mut self.watch, self.stream.tcp()) {
+            (Some(watch), Some(tcp)) => watch.look(tcp).unwrap_or(false),
+            _ => false,
+        };
+        replace(&mut self.left, left) != left || acknowledged
+    }
+
+    /// Ready when the stream can be dropped. The caller limits the time.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.out.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.out)) {
+                Ok(0) | Err(_) => return Poll::Ready(()),
+                Ok(n) => self.out.advance(n),
+            }
+        }
+        // Closing would lose what the kernel has no room for yet.
+        let flushed = batch::strictly(|| Pin::new(&mut self.stream).poll_flush(cx));
+        if ready!(flushed).is_err() {
+            return Poll::Ready(());
+        }
+        self.sent = true;
+        loop {
+            if !self.shut && (self.linger || self.polite) {
+                if ready!(Pin::new(&mut self.stream).poll_shutdown(cx)).is_err() {
+                    return Poll::Ready(());
+                }
+                self.shut = true;
+            }
+            let mut room = [const { MaybeUninit::<u8>::uninit() }; LINGER_READ];
+            let mut buf = ReadBuf::uninit(&mut room);
+            match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
+                Poll::Pending if self.linger => return Poll::Pending,
+                // A pipelined request that was not expected needs the same care.
+                Poll::Ready(Ok(())) if (1..self.budget).contains(&buf.filled().len()) => {
+                    self.budget -= buf.filled().len();
+                    self.linger = true;
+                }
+                _ => return Poll::Ready(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,384 @@
+//! HTTP/2 connections from clients. Each stream is a task.
+//!
+//! This uses `h2` directly. hyper's server is based on it too, but cannot send `100 Continue`, and does not show
+//! whether a client reads the response.
+//!
+//! A stream ends when the client leaves its response unread for `idle_timeout`. It would otherwise hold an upstream
+//! connection and a place in `max_inflight`.
+
+mod window;
+
+pub(super) use window::Meter;
+
+use super::call::{Calls, Running};
+use super::conn::Handler;
+use super::info::{ConnInfo, ConnLimits};
+use super::upload::Upload;
+use bytes::Bytes;
+use h2::server::{Builder, Connection, Handshake, SendResponse};
+use h2::{Reason, RecvStream, SendStream};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HeaderName, TE, TRANSFER_ENCODING, UPGRADE,
+};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body::Body;
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use window::{SIZES, Windows};
+
+/// The same as in nginx. It is sufficient for browsers, and limits the work that one connection can start.
+const STREAMS: u32 = 128;
+/// h2's default. Maximum number of reset streams that are not accepted yet, before GOAWAY (CVE-2023-44487).
+const PENDING_RESETS: usize = 20;
+/// hyper's default. Maximum number of resets that the client may cause, before GOAWAY (RUSTSEC-2024-0003).
+const LOCAL_RESETS: usize = 1024;
+/// Space for some hundred cookies on separate lines. Every line counts 32 bytes more than its text (RFC 9113 §6.5.2).
+const CRUMBS: usize = 16 * 1024;
+/// Maximum size of a received frame. Some clients, such as httpx, copy the rest of an upload for each frame.
+const FRAME: u32 = 1024 * 1024;
+/// With [`FRAME`], h2 accepts a head in at most 7 frames, and browsers send heads in frames of 16 KiB. A higher limit
+/// for heads therefore needs the default frame size.
+const HEAD_WITH_LARGE_FRAMES: usize = 7 * 16 * 1024;
+/// Maximum size of a write. The stream then waits for the client, which shows whether the client reads.
+const PIECE: usize = 16 * 1024;
+/// How long a handler runs after its client has closed the connection, so that a complete request reaches the upstream.
+const ARRIVAL: Duration = Duration::from_secs(3);
+
+/// The headers of HTTP/1.1 connections.
+static HOP: [HeaderName; 6] = [
+    CONNECTION,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+    TRANSFER_ENCODING,
+    UPGRADE,
+    TE,
+];
+
+/// An HTTP/2 connection.
+pub(super) struct Http2<S, H> {
+    state: State<S>,
+    calls: Calls<H>,
+    /// How long a client may leave a part of a response unread.
+    idle: Option<Duration>,
+    leaving: bool,
+    windows: Option<Windows>,
+}
+
+enum State<S> {
+    Greeting(Handshake<S, Bytes>),
+    Open(Connection<S, Bytes>),
+}
+
+impl<S, H> Http2<S, H>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    H: Handler,
+{
+    pub(super) fn new(stream: S, calls: Calls<H>, limits: &ConnLimits) -> Self {
+        // h2 counts 32 bytes per header beside the text (RFC 9113 §6.5.2)
+        let list = limits.max_header_bytes + limits.max_uri + 32 * limits.max_headers + CRUMBS;
+        let mut builder = Builder::new();
+        builder
+            .max_concurrent_streams(STREAMS)
+            .initial_window_size(SIZES[0].stream)
+            .initial_connection_window_size(SIZES[0].connection)
+            .max_header_list_size(u32::try_from(list).unwrap_or(u32::MAX))
+            .max_pending_accept_reset_streams(PENDING_RESETS)
+            .max_local_error_reset_streams(Some(LOCAL_RESETS));
+        if list <= HEAD_WITH_LARGE_FRAMES {
+            builder.max_frame_size(FRAME);
+        }
+        if limits.extended_connect {
+            builder.enable_connect_protocol();
+        }
+        Self {
+            state: State::Greeting(builder.handshake(stream)),
+            calls,
+            idle: limits.idle_timeout,
+            leaving: false,
+            windows: None,
+        }
+    }
+
+    /// Sends GOAWAY and lets the streams finish.
+    pub(super) fn leave(&mut self) {
+        self.leaving = true;
+        if let State::Open(open) = &mut self.state {
+            open.graceful_shutdown();
+        }
+    }
+
+    /// Ready when the connection has ended.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        loop {
+            match &mut self.state {
+                State::Greeting(greeting) => {
+                    let mut open = ready!(Pin::new(greeting).poll(cx))?;
+                    if self.leaving {
+                        open.graceful_shutdown();
+                    }
+                    self.state = State::Open(open);
+                }
+                State::Open(open) => match open.poll_accept(cx)? {
+                    Poll::Ready(Some((request, reply))) => self.begin(request, reply),
+                    Poll::Ready(None) => return Poll::Ready(Ok(())),
+                    Poll::Pending => {
+                        if !self.windows.as_mut().is_some_and(|w| w.adjust(open, cx)) {
+                            return Poll::Pending;
+                        }
+                    }
+                },
+            }
+        }
+    }
+
+    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Bytes>) {
+        let info = &self.calls.info;
+        // Counted before the handler runs, so that the stream is also closed if the handler panics.
+        let running = Running::begin(info, false);
+        let (mut awaited, mut length, mut meter) = (false, None, None);
+        if !request.body().is_end_stream() {
+            awaited = request.headers().contains_key(EXPECT);
+            let declared = request.headers().get(CONTENT_LENGTH);
+            length = declared.and_then(|length| length.to_str().ok()?.parse().ok());
+            meter = Some(self.windows.get_or_insert_default().meter());
+        }
+        let request = request.map(|body| Upload::of_stream(body, length, meter));
+        let mut stream = Stream {
+            reply,
+            awaited,
+            bare: request.method() == Method::HEAD,
+            unread: Unread::new(self.idle, info.clone()),
+        };
+        let call = self.calls.handler.call(info, request);
+        tokio::spawn(async move {
+            if let Err(error) = stream.run(pin!(call)).await {
+                tracing::debug!(%error, "an HTTP/2 response ended early");
+            }
+            drop(stream);
+            drop(running);
+        });
+    }
+}
+
+/// A request with its response.
+struct Stream {
+    reply: SendResponse<Bytes>,
+    /// Whether the client waits for `100 Continue` before it sends the body.
+    awaited: bool,
+    /// Whether the response has only a head.
+    bare: bool,
+    unread: Unread,
+}
+
+impl Stream {
+    /// The arguments are borrowed, because the task would otherwise have space for each of them three times.
+    async fn run<B>(
+        &mut self,
+        mut call: Pin<&mut impl Future<Output = Response<B>>>,
+    ) -> Result<(), h2::Error>
+    where
+        B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
+    {
+        let Self {
+            reply,
+            awaited,
+            bare,
+            unread,
+        } = self;
+        let answered = poll_fn(|cx| {
+            if let Poll::Ready(response) = call.as_mut().poll(cx) {
+                return Poll::Ready(Ok(response));
+            }
+            // The handler has not rejected the request immediately, so it may need the body.
+            if std::mem::take(awaited) {
+                let mut go_on = Response::new(());
+                *go_on.status_mut() = StatusCode::CONTINUE;
+                let _ = reply.send_informational(go_on);
+            }
+            reply.poll_reset(cx).map(Err)
+        });
+        let response = match answered.await {
+            Ok(response) => response,
+            // The client has cancelled this request.
+            Err(Ok(reason)) => return Err(reason.into()),
+            Err(Err(closed)) => {
+                let _ = Box::pin(timeout(ARRIVAL, call)).await;
+                return Err(closed);
+            }
+        };
+        let (mut head, mut body) = response.into_parts();
+        settle(&mut head.headers, &body);
+        let ended = *bare || body.is_end_stream();
+        let mut stream = reply.send_response(Response::from_parts(head, ()), ended)?;
+        if ended {
+            return Ok(());
+        }
+        loop {
+            let next = poll_fn(|cx| {
+                if let Poll::Ready(next) = Pin::new(&mut body).poll_frame(cx) {
+                    return Poll::Ready(Ok(next));
+                }
+                let reset = stream.poll_reset(cx);
+                reset.map(|reason| Err(reason.map_or_else(|error| error, h2::Error::from)))
+            });
+            match next.await? {
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => {
+                        let ends = body.is_end_stream();
+                        if data.is_empty() && ends {
+                            return stream.send_data(data, true);
+                        }
+                        hand_on(&mut stream, data, ends, unread).await?;
+                        if ends {
+                            return Ok(());
+                        }
+                    }
+                    Err(frame) => {
+                        if let Ok(trailers) = frame.into_trailers() {
+                            return stream.send_trailers(trailers);
+                        }
+                    }
+                },
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "a response body ended early");
+                    // A reset discards all unsent data, including the head.
+                    tokio::task::yield_now().await;
+                    stream.send_reset(Reason::INTERNAL_ERROR);
+                    return Ok(());
+                }
+                None => return stream.send_data(Bytes::new(), true),
+            }
+        }
+    }
+}
+
+/// Sends data as fast as the client reads it.
+async fn hand_on(
+    stream: &mut SendStream<Bytes>,
+    mut data: Bytes,
+    ends: bool,
+    unread: &mut Unread,
+) -> Result<(), h2::Error> {
+    while !data.is_empty() {
+        // A larger reservation would take window space from other streams.
+        stream.reserve_capacity(data.len().min(PIECE));
+        let room = poll_fn(|cx| {
+            let mut room = stream.capacity();
+            while room == 0 {
+                match stream.poll_capacity(cx) {
+                    Poll::Ready(Some(more)) => room = more?,
+                    Poll::Ready(None) => return Poll::Ready(Err(Reason::CANCEL.into())),
+                    Poll::Pending => {
+                        ready!(unread.poll(cx));
+                        return Poll::Ready(Err(Reason::CANCEL.into()));
+                    }
+                }
+            }
+            unread.since = None;
+            Poll::Ready(Ok::<_, h2::Error>(room))
+        })
+        .await?;
+        // h2 would keep the rest until the client takes more, and lose it if the connection ends before that. Here,
+        // the stream is still open.
+        let piece = data.split_to(data.len().min(PIECE).min(room));
+        stream.send_data(piece, ends && data.is_empty())?;
+    }
+    Ok(())
+}
+
+/// Measures how long a part of a response has waited for the client.
+struct Unread {
+    idle: Option<Duration>,
+    info: Arc<ConnInfo>,
+    since: Option<Instant>,
+    /// The progress of the connection when it was last looked at.
+    progress: u32,
+    /// Created at the first wait, and reset only when it fires.
+    sleep: Option<Pin<Box<Sleep>>>,
+}
+
+impl Unread {
+    fn new(idle: Option<Duration>, info: Arc<ConnInfo>) -> Self {
+        Self {
+            idle,
+            info,
+            since: None,
+            progress: 0,
+            sleep: None,
+        }
+    }
+
+    /// Ready if the client has taken too long.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(idle) = self.idle else {
+            return Poll::Pending;
+        };
+        let state = &self.info.state;
+        if self.since.is_none() {
+            self.progress = state.progress();
+        }
+        let since = self.since.get_or_insert_with(Instant::now);
+        let sleep = (self.sleep).get_or_insert_with(|| Box::pin(sleep(idle / 2)));
+        loop {
+            ready!(sleep.as_mut().poll(cx));
+            // On a slow connection, the stream waits for its turn while the client reads others.
+            let progress = state.progress();
+            if progress != self.progress && state.is_blocked() {
+                *since = Instant::now();
+            }
+            self.progress = progress;
+            if since.elapsed() >= idle {
+                return Poll::Ready(());
+            }
+            let ends = *since + idle;
+            sleep.as_mut().reset(ends.min(Instant::now() + idle / 2));
+        }
+    }
+}
+
+/// Removes headers of HTTP/1.1 connections (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
+fn settle(headers: &mut HeaderMap, body: &impl Body) {
+    // One pass is cheaper than a lookup for each name, and most responses have none of them.
+    if headers.keys().any(|name| HOP.contains(name)) {
+        if let Some(listed) = headers.remove(CONNECTION) {
+            for name in listed.to_str().unwrap_or_default().split(',') {
+                headers.remove(name.trim());
+            }
+        }
+        for name in &HOP {
+            headers.remove(name);
+        }
+    }
+    if !headers.contains_key(DATE) {
+        headers.insert(DATE, date());
+    }
+    if !headers.contains_key(CONTENT_LENGTH)
+        && !body.is_end_stream()
+        && let Some(length) = body.size_hint().exact()
+    {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
+}
+
+/// The value of `Date`, formatted once a second.
+fn date() -> HeaderValue {
+    thread_local! { static LAST: RefCell<Option<(u64, HeaderValue)>> = const { RefCell::new(None) }; }
+    let now = SystemTime::now();
+    let second = now.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
+    LAST.with_borrow_mut(|last| match last {
+        Some((of, date)) if *of == second => date.clone(),
+        _ => {
+            let date = HeaderValue::try_from(httpdate::fmt_http_date(now));
+            let date = date.expect("dates are ASCII");
+            *last = Some((second, date.clone()));
+            date
+        }
+    })
+}

@@ -1,0 +1,184 @@
+//! The flow-control windows for uploads. They grow for a client that is far away and fast.
+//!
+//! A client can send one window per round trip. The [`Meter`] of an upload reports how fast the handler reads, and
+//! [`Windows`] compares this with the round trip of a PING. A slow client or a slow upstream causes no growth.
+//!
+//! h2 has one size for all streams of a connection. The size never shrinks, because h2 then keeps back the
+//! WINDOW_UPDATE that a stream waits for.
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use h2::server::Connection;
+use h2::{Ping, PingPong};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+/// How much is buffered for uploads whose upstreams do not read.
+pub(super) struct Size {
+    pub(super) stream: u32,
+    /// A multiple of `stream`, so that an upload that is not read does not block all others. Behind a load balancer,
+    /// those belong to other clients.
+    pub(super) connection: u32,
+}
+
+/// Enough for 20, 80 and 250 MB/s with a round trip of 50 ms.
+pub(super) static SIZES: [Size; 3] = [
+    Size {
+        stream: 1 << 20,
+        connection: 16 << 20,
+    },
+    Size {
+        stream: 4 << 20,
+        connection: 32 << 20,
+    },
+    Size {
+        stream: 12 << 20,
+        connection: 48 << 20,
+    },
+];
+/// With a shorter round trip, the first size is enough for 100 MB/s.
+const FAR: Duration = Duration::from_millis(10);
+/// The round trip is measured when an upload reaches this size. A client can send it before it has the settings.
+const LARGE: usize = 48 * 1024;
+
+/// The windows of a connection that has had an upload.
+#[derive(Default)]
+pub(super) struct Windows {
+    shared: Arc<Shared>,
+    ping: Option<(PingPong, Instant)>,
+    round_trip: Option<Duration>,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    connection: AtomicWaker,
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    /// The position in [`SIZES`].
+    step: usize,
+    large: bool,
+    /// The shortest time in which a handler has read half a window of this size.
+    fastest: Option<Duration>,
+}
+
+impl Windows {
+    /// The meter for a new upload.
+    pub(super) fn meter(&self) -> Meter {
+        Meter {
+            shared: self.shared.clone(),
+            bytes: 0,
+            since: None,
+        }
+    }
+
+    /// Enlarges the windows if they limit an upload. Returns whether the connection has a new frame to send.
+    pub(super) fn adjust<S>(
+        &mut self,
+        conn: &mut Connection<S, Bytes>,
+        cx: &mut Context<'_>,
+    ) -> bool
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        self.shared.connection.register(cx.waker());
+        let state = *self.shared.state.lock();
+        // h2 returns the handle only once.
+        if state.large
+            && let Some(mut ping) = conn.ping_pong()
+        {
+            let sent = ping.send_ping(Ping::opaque());
+            self.ping = sent.is_ok().then(|| (ping, Instant::now()));
+            return true;
+        }
+        if let Some((ping, sent)) = &mut self.ping
+            && let Poll::Ready(pong) = ping.poll_pong(cx)
+        {
+            self.round_trip = pong.is_ok().then(|| sent.elapsed());
+            self.ping = None;
+        }
+        let Some(size) = self.round_trip.and_then(|time| state.next(time)) else {
+            return false;
+        };
+        // This fails until the client has acknowledged the last settings, which wakes the connection again.
+        if conn.set_initial_window_size(size.stream).is_err() {
+            return false;
+        }
+        conn.set_target_window_size(size.connection);
+        let mut state = self.shared.state.lock();
+        state.step += 1;
+        state.fastest = None;
+        true
+    }
+}
+
+impl State {
+    /// The next size, if it would help. h2 returns a window in thirds, so a client cannot use all of it.
+    fn next(&self, round_trip: Duration) -> Option<&'static Size> {
+        let limited = round_trip >= FAR && self.fastest? <= round_trip * 3 / 2;
+        SIZES.get(self.step + 1).filter(|_| limited)
+    }
+}
+
+/// Measures how fast one upload is read.
+pub(in crate::server) struct Meter {
+    shared: Arc<Shared>,
+    bytes: usize,
+    since: Option<Instant>,
+}
+
+impl Meter {
+    /// Counts bytes that the handler has read.
+    pub(in crate::server) fn count(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes < LARGE {
+            return;
+        }
+        let since = *self.since.get_or_insert_with(Instant::now);
+        let mut state = self.shared.state.lock();
+        let mut changed = !std::mem::replace(&mut state.large, true);
+        if self.bytes >= SIZES[state.step].stream as usize / 2 {
+            let took = since.elapsed();
+            (self.bytes, self.since) = (0, None);
+            if state.fastest.is_none_or(|fastest| took < fastest) {
+                state.fastest = Some(took);
+                changed = true;
+            }
+        }
+        drop(state);
+        if changed {
+            self.shared.connection.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grows_only_for_far_and_fast_uploads_and_up_to_a_limit() {
+        for (step, took, round_trip, expected) in [
+            (0, Some(30), 50, Some(4)),
+            (1, Some(30), 50, Some(12)),
+            (2, Some(30), 50, None),
+            (0, Some(500), 50, None),
+            (0, Some(1), 2, None),
+            (0, None, 50, None),
+        ] {
+            let state = State {
+                step,
+                large: true,
+                fastest: took.map(Duration::from_millis),
+            };
+            let next = state.next(Duration::from_millis(round_trip));
+            assert_eq!(next.map(|size| size.stream >> 20), expected);
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! The socket of a client as hyper and h2 see it, with what they cannot do at this level.
+//!
+//! A [`Wire`] is between the HTTP implementation and the stream (TCP or TLS). It recognizes the protocol, keeps the
+//! [`Phase`] of the connection for the timers of `conn.rs`, writes interim responses, and holds back the empty error
+//! responses of hyper so that complete ones can be sent. It also finds out whether the client is still there. A
+//! [`Farewell`](super::farewell::Farewell) closes the connection when hyper has released the stream.
+//!
+//! For each request this costs a few relaxed loads and stores, and no system call, allocation or wake-up. One read
+//! takes the head and recognizes the protocol; the bytes are replayed to hyper.
+
+use super::info::ConnInfo;
+use super::protocol::{Begin, Expect, protocol};
+use super::refusal;
+use super::state::Phase;
+use super::target::Line;
+use bytes::{Buf, Bytes};
+use dgate_core::alive::Watch;
+use dgate_core::batch::{self, BatchedStream};
+use http::StatusCode;
+use socket2::SockRef;
+use std::io::{self, IoSlice};
+use std::mem::{MaybeUninit, take};
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// The first bytes of every HTTP/1 response.
+const STATUS_LINE: &[u8] = b"HTTP/1.";
+/// Room on the stack for the first read: most heads fit, and the rest goes straight to hyper.
+const FIRST_READ: usize = 2048;
+
+/// A stream that connections are served on.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
+    /// The TCP socket below, if there is one. The kernel knows what the client has acknowledged.
+    fn tcp(&self) -> Option<&TcpStream>;
+}
+
+impl Transport for TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl Transport for BatchedStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self.as_ref())
+    }
+}
+
+#[cfg(feature = "tls")]
+impl<S: Transport> Transport for tokio_rustls::server::TlsStream<S> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.get_ref().0.tcp()
+    }
+}
+
+/// A stream between hyper or h2 and the socket. After an upgrade, `Upgraded::downcast` returns it inside hyper-util's
+/// `TokioIo`.
+#[derive(Debug)]
+pub(super) struct Wire<S> {
+    stream: S,
+    info: Arc<ConnInfo>,
+    /// Has been read, but hyper has not seen it yet.
+    ahead: Bytes,
+    eof: bool,
+    refused: Option<StatusCode>,
+    /// The position of the next byte in a request line.
+    line: Line,
+    /// How many bytes of [`STATUS_LINE`] were sent before the response.
+    begun: usize,
+    watch: Option<Watch>,
+}
+
+impl<S> Wire<S> {
+    /// A client that acknowledges nothing for `patience` has gone.
+    pub(super) fn new(stream: S, info: Arc<ConnInfo>, patience: Option<Duration>) -> Self {
+        Self {
+            stream,
+            info,
+            ahead: Bytes::new(),
+            eof: false,
+            refused: None,
+            line: Line::Over,
+            begun: 0,
+            watch: patience.map(Watch::new),
+        }
+    }
+
+    /// The status of a response of hyper's own that was held back.
+    pub(super) fn refused(&self) -> Option<StatusCode> {
+        self.refused
+    }
+
+    pub(super) fn is_eof(&self) -> bool {
+        self.eof
+    }
+
+    /// Copied: a slice, even an empty one, would hold hyper's whole buffer.
+    pub(super) fn replay(&mut self, bytes: &[u8]) {
+        self.ahead = [bytes, &self.ahead].concat().into();
+    }
+
+    /// The stream, its watch, and whether it is TLS.
+    pub(super) fn into_parts(self) -> (S, Option<Watch>, bool) {
+        (self.stream, self.watch, self.info.tls.is_some())
+    }
+}
+
+impl<S: Transport> Wire<S> {
+    /// Waits for as many bytes as it takes to know the protocol.
+    pub(super) fn poll_begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        expect: Expect,
+    ) -> Poll<io::Result<Begin>> {
+        loop {
+            if let Some(begin) = protocol(&self.ahead, expect) {
+                if begin == Begin::Http1 {
+                    self.line = Line::Method;
+                }
+                return Poll::Ready(Ok(begin));
+            }
+            let mut room = [const { MaybeUninit::<u8>::uninit() }; FIRST_READ];
+            let mut buf = ReadBuf::uninit(&mut room);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buf))?;
+            let new = buf.filled();
+            if new.is_empty() {
+                self.eof = true;
+                return Poll::Ready(Ok(Begin::Nothing));
+            }
+            self.info.state.set_phase(Phase::Head);
+            self.ahead = if self.ahead.is_empty() {
+                Bytes::copy_from_slice(new)
+            } else {
+                [&self.ahead, new].concat().into()
+            };
+        }
+    }
+
+    /// Sends interim responses first, and holds back a refusal of hyper's own.
+    #[inline]
+    fn poll_before_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        first: &[u8],
+        total: usize,
+    ) -> Poll<io::Result<Option<usize>>> {
+        let state = &self.info.state;
+        if state.has_interim() {
+            ready!(state.poll_interim(&mut self.stream, &mut self.begun, cx))?;
+        } else if self.begun > 0 {
+            return Poll::Ready(Ok(Some(take(&mut self.begun).min(total))));
+        } else if state.is_before_call()
+            && first.len() == total
+            && let Some(status) = refusal::of_hyper(first)
+        {
+            self.refused = Some(status);
+            return Poll::Ready(Ok(Some(total)));
+        }
+        Poll::Ready(Ok(None))
+    }
+
+    #[inline]
+    fn after_write(
+        &mut self,
+        result: Poll<io::Result<usize>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        self.info.state.note_write(result.is_ready());
+        if result.is_pending() {
+            self.while_blocked(cx)?;
+        }
+        result
+    }
+
+    /// A flush would not get as far as [`Self::look`] while there is no room.
+    #[cold]
+    fn while_blocked(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.info.state.phase() == Phase::Tunnel {
+            return self.watch_tunnel(cx);
+        }
+        if self.info.state.is_to_look() {
+            return self.check();
+        }
+        Ok(())
+    }
+
+    /// Asks the kernel whether the client still acknowledges what is sent to it, and counts its progress.
+    ///
+    /// # Errors
+    /// The client has gone.
+    fn check(&mut self) -> io::Result<()> {
+        let (Some(watch), Some(tcp)) = (&mut self.watch, self.stream.tcp()) else {
+            return Ok(());
+        };
+        match watch.look(tcp) {
+            Ok(true) => self.info.state.note_progress(),
+            Ok(false) => (),
+            Err(gone) => return Err(self.abandon(gone)),
+        }
+        Ok(())
+    }
+
+    /// The timers of `conn.rs` end with an upgrade, so a tunnel has one of its own.
+    fn watch_tunnel(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if let (Some(watch), Some(tcp)) = (&mut self.watch, self.stream.tcp())
+            && let Poll::Ready(gone) = watch.poll_gone(tcp, cx)
+        {
+            return Err(self.abandon(gone));
+        }
+        Ok(())
+    }
+
+    /// Ends both directions, since different tasks may use them, and has the kernel discard what it holds.
+    fn abandon(&self, gone: io::Error) -> io::Error {
+        if let Some(tcp) = self.stream.tcp() {
+            let socket = SockRef::from(tcp);
+            let _ = socket.set_linger(Some(Duration::ZERO));
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+        gone
+    }
+
+    /// Finds out whether the client is still there.
+    ///
+    /// After a client has closed its sending side, it may still wait for the response. TCP shows this only when the
+    /// gateway sends something. It therefore sends the first bytes of the status line one by one, about a second
+    /// apart. A client that has closed the connection answers the first byte with a reset, and the next write fails. In
+    /// the meantime, the request reaches the upstream.
+    ///
+    /// # Errors
+    /// The client has closed the connection, or acknowledges nothing.
+    #[cold]
+    fn look(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.check()?;
+        let state = &self.info.state;
+        let phase = state.phase();
+        if matches!(phase, Phase::Http2 | Phase::Tunnel) || !self.ahead.is_empty() {
+            return Ok(());
+        }
+        if !self.eof {
+            let mut room = [const { MaybeUninit::<u8>::uninit() }; FIRST_READ];
+            let mut buf = ReadBuf::uninit(&mut room);
+            if let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
+                read?;
+                self.eof = buf.filled().is_empty();
+                state.set_ended(self.eof);
+                self.ahead = Bytes::copy_from_slice(buf.filled());
+            }
+            return Ok(());
+        }
+        let Some(next) = STATUS_LINE.get(self.begun..=self.begun) else {
+            return Ok(());
+        };
+        if phase == Phase::Call
+            && let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(cx, next)
+        {
+            self.begun += written?;
+            if let Poll::Ready(sent) = batch::strictly(|| Pin::new(&mut self.stream).poll_flush(cx))
+            {
+                sent?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<S: Transport> AsyncRead for Wire<S> {
+    #[inline]
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buf.filled().len();
+        if this.ahead.is_empty() {
+            let read = Pin::new(&mut this.stream).poll_read(cx, buf);
+            if read.is_pending() && this.info.state.phase() == Phase::Tunnel {
+                this.watch_tunnel(cx)?;
+            }
+            ready!(read)?;
+            if buf.filled().len() == before {
+                this.eof = true;
+                return Poll::Ready(Ok(()));
+            }
+        } else {
+            let n = this.ahead.len().min(buf.remaining());
+            buf.put_slice(&this.ahead[..n]);
+            this.ahead.advance(n);
+            if this.ahead.is_empty() {
+                this.ahead = Bytes::new(); // gives the memory back
+            }
+        }
+        let state = &this.info.state;
+        // The rest of a request body may arrive after the response.
+        if state.is_idle() && state.has_read_body() {
+            state.set_phase(Phase::Head);
+            this.line = Line::Method;
+        }
+        if let Some(encoded) = this.line.read(&buf.filled()[before..]) {
+            buf.set_filled(before);
+            let (fits, rest) = encoded.split_at(encoded.len().min(buf.remaining()));
+            buf.put_slice(fits);
+            if !rest.is_empty() {
+                this.ahead = [rest, &this.ahead].concat().into();
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: Transport> AsyncWrite for Wire<S> {
+    #[inline]
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if let Some(taken) = ready!(this.poll_before_write(cx, buf, buf.len()))? {
+            return Poll::Ready(Ok(taken));
+        }
+        let result = Pin::new(&mut this.stream).poll_write(cx, buf);
+        this.after_write(result, cx)
+    }
+
+    #[inline]
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let first = bufs.first().map_or(&[][..], |b| b);
+        let total = if bufs.len() > 1 {
+            usize::MAX
+        } else {
+            first.len()
+        };
+        if let Some(taken) = ready!(this.poll_before_write(cx, first, total))? {
+            return Poll::Ready(Ok(taken));
+        }
+        let result = Pin::new(&mut this.stream).poll_write_vectored(cx, bufs);
+        this.after_write(result, cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    /// hyper flushes when its write buffer is empty, so that a finished response is out after this.
+    #[inline]
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let state = &this.info.state;
+        if state.has_interim() {
+            ready!(state.poll_interim(&mut this.stream, &mut this.begun, cx))?;
+        }
+        if state.is_to_look() {
+            this.look(cx)?;
+        }
+        let flushed = Pin::new(&mut this.stream).poll_flush(cx);
+        // TLS accepts more than the socket has room for, and waits for it here.
+        this.info.state.set_blocked(flushed.is_pending());
+        ready!(flushed)?;
+        this.info.state.note_flushed();
+        Poll::Ready(Ok(()))
+    }
+
+    /// On HTTP/1, a [`Farewell`](super::farewell::Farewell) closes the connection when hyper has released the stream.
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        match this.info.state.phase() {
+            Phase::Tunnel | Phase::Http2 => Pin::new(&mut this.stream).poll_shutdown(cx),
+            _ => Poll::Ready(Ok(())),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Verifies client certificates. A domain accepts certificates that its authorities have signed, and the authorities
+//! themselves.
+//!
+//! `openssl req -x509` marks its certificates as authorities, which webpki rejects for clients. OpenSSL and nginx
+//! accept them, and a single self-signed certificate for a client is a common setup.
+
+use dgate_core::pem;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+use std::sync::Arc;
+
+/// Verifies chains with `chains`, which trusts `roots`.
+#[derive(Debug)]
+pub(super) struct Trusting {
+    pub(super) roots: Arc<RootCertStore>,
+    pub(super) chains: Arc<dyn ClientCertVerifier>,
+}
+
+impl ClientCertVerifier for Trusting {
+    fn offer_client_auth(&self) -> bool {
+        self.chains.offer_client_auth()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.chains.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.chains.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        cert: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        match self.chains.verify_client_cert(cert, chain, now) {
+            // Invalid dates are checked before this mark, and have their own errors.
+            Err(Error::InvalidCertificate(CertificateError::Other(_)))
+                if pem::is_root(cert, &self.roots) =>
+            {
+                Ok(ClientCertVerified::assertion())
+            }
+            verified => verified,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,109 @@
+//! Compiles the candidates of rollouts. A candidate shares everything that it does not change with the live version,
+//! and keeps the state of its own parts from one snapshot to the next.
+
+use super::super::split::Split;
+use super::{Compiler, Kept, Problem, Snapshot};
+use crate::resource::rollout::{Rollout, Status};
+use crate::resource::{Key, Kind, State};
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// Why the candidate of a rollout cannot serve requests.
+pub(crate) enum Unfit {
+    Invalid(Vec<Problem>),
+    /// No route differs from the live version.
+    NoRoute,
+}
+
+impl Compiler {
+    /// Adds the candidates of a state to its snapshot.
+    pub(super) fn add_candidates(
+        &self,
+        live: &mut Snapshot,
+        state: &State,
+        previous: Option<&Snapshot>,
+    ) {
+        for rollout in state.active_rollouts() {
+            let older = previous.and_then(|p| p.splits.iter().find(|s| s.rollout.id == rollout.id));
+            match self.candidate(&live.kept, state, rollout, older.map(|split| &**split)) {
+                Ok(split) => live.splits.push(Arc::new(split)),
+                Err(unfit) => drop(live.unfit.insert(rollout.id, unfit)),
+            }
+        }
+        live.splits.sort_by_key(|split| Arc::as_ptr(&split.live));
+    }
+
+    fn candidate(
+        &self,
+        live: &Kept,
+        state: &State,
+        rollout: &Arc<Rollout>,
+        older: Option<&Split>,
+    ) -> Result<Split, Unfit> {
+        let reusable = older.map_or(Cow::Borrowed(live), |older| Cow::Owned(live.with(older)));
+        let compiled = self.run(&state.candidate(rollout), Some(&reusable));
+        let kept = compiled.map_err(Unfit::Invalid)?.kept;
+        let table = |kept: &Kept| kept.tables.get(&rollout.settings.namespace).cloned();
+        match table(live).zip(table(&kept)) {
+            Some((live, own)) if !Arc::ptr_eq(&live, &own) => {
+                Ok(Split::new(rollout.clone(), live, own, kept, older))
+            }
+            _ => Err(Unfit::NoRoute),
+        }
+    }
+}
+
+impl Snapshot {
+    /// The parts that the next state can reuse, including those of a candidate that it completes.
+    pub(super) fn reusable_for(&self, next: &State) -> Cow<'_, Kept> {
+        let status = |split: &Split| Some(next.rollouts().get(&split.rollout.id)?.status);
+        match self
+            .splits
+            .iter()
+            .find(|split| status(split) == Some(Status::Completed))
+        {
+            Some(split) => Cow::Owned(self.kept.with(split)),
+            None => Cow::Borrowed(&self.kept),
+        }
+    }
+}
+
+impl Kept {
+    /// A copy in which the resources of a rollout have the parts of its candidate.
+    fn with(&self, split: &Split) -> Self {
+        let (mut all, own) = (self.clone(), &split.kept);
+        let namespace = &split.rollout.settings.namespace;
+        let keys: HashSet<Key> = split.rollout.keys().collect();
+        let owned = |owner: &Option<Key>| owner.as_ref().is_some_and(|key| keys.contains(key));
+        all.plugins.retain(|(owner, _), _| !owned(owner));
+        let plugins = own.plugins.iter().filter(|((owner, _), _)| owned(owner));
+        all.plugins
+            .extend(plugins.map(|(slot, plugin)| (slot.clone(), plugin.clone())));
+        for (name, service) in own.services.get(namespace).into_iter().flatten() {
+            if keys.contains(&Key::new(Kind::Service, &**namespace, &**name)) {
+                let services = all.services.entry(namespace.clone()).or_default();
+                services.insert(name.clone(), service.clone());
+            }
+        }
+        // After a change of another module, the candidate's modules are compiled again: that one has to be the same
+        // object in both versions.
+        let others = |kept: &Self| {
+            let stored = kept
+                .modules
+                .get(namespace)
+                .into_iter()
+                .flat_map(|m| &m.stored);
+            let others = stored.filter(|stored| !keys.contains(&stored.spec.key()));
+            others.map(Arc::as_ptr).collect::<Vec<_>>()
+        };
+        if let Some(modules) = own
+            .modules
+            .get(namespace)
+            .filter(|_| others(own) == others(self))
+        {
+            all.modules.insert(namespace.clone(), modules.clone());
+        }
+        all
+    }
+}

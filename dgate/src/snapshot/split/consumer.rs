@@ -1,0 +1,147 @@
+//! `sticky: consumer`. The version depends on the authentication, so the stack forks behind it:
+//!
+//! ```text
+//! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
+//!                                                           └─ the candidate, without the plugins that have run
+//! ```
+
+use super::super::{path, stack};
+use super::figures::Version;
+use super::{Route, Routed, Site, Split, address};
+use arc_swap::ArcSwap;
+use dgate_core::exchange::Params;
+use dgate_core::pipeline::Answer;
+use dgate_core::plugin::Plugged;
+use dgate_core::{BoxError, BoxFuture, Exchange, Pipeline, Request, Response};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The forked stacks by live route, candidate and the gateway's body limit. Only requests show which routes of the
+/// two versions overlap, so the first one creates the stack.
+pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<Route>>>;
+
+/// In the variables of an exchange, from the router to the fork.
+#[derive(Clone)]
+struct Undecided {
+    split: Arc<Split>,
+    /// The path parameters of the candidate's route.
+    params: Params,
+}
+
+struct Fork {
+    live: Branch,
+    candidate: Branch,
+}
+
+struct Branch {
+    route: Arc<Route>,
+    rest: Pipeline,
+    max_body: u64,
+}
+
+impl Split {
+    /// The forked route for a request. `None` if the live version does not authenticate it, or if the versions do not
+    /// have two routes for the same path with the same plugins up to the authentication.
+    pub(super) fn fork(
+        self: &Arc<Self>,
+        site: &Site,
+        ctx: &Exchange,
+        req: &Request,
+        max_body: Option<u64>,
+    ) -> Option<Routed> {
+        if path::has_dot_segments(req.uri().path()) {
+            return None;
+        }
+        let look = |site: &Site| match site.look(ctx, req) {
+            Ok((Routed::Route(route, params), None)) => Some((route, params)),
+            _ => None,
+        };
+        let (live, live_params) = look(site).filter(|(route, _)| route.parts.authenticating > 0)?;
+        let (candidate, params) = look(&self.candidate)?;
+        if Arc::ptr_eq(&live, &candidate) {
+            return Some(Routed::Route(live, live_params));
+        }
+        // A request must not pass both versions of a plugin: the live authentication removes the credentials, for
+        // example. The candidate's version cannot be skipped, because it may be stricter.
+        if !front(&live)
+            .iter()
+            .all(|plugin| contains(&candidate.parts.plugins, plugin))
+        {
+            return None;
+        }
+        let key = (address(Some(&live)), address(Some(&candidate)), max_body);
+        let forked = self.forks.load().get(&key).cloned().unwrap_or_else(|| {
+            let made = Arc::new(forked(&live, &candidate, max_body));
+            self.forks.rcu(|known| {
+                let mut all = BTreeMap::clone(known);
+                all.insert(key, made.clone());
+                all
+            });
+            made
+        });
+        let split = self.clone();
+        ctx.vars().insert(Undecided { split, params });
+        Some(Routed::Route(forked, live_params))
+    }
+}
+
+/// The plugins of a route up to its last authentication.
+fn front(route: &Route) -> &[Plugged] {
+    &route.parts.plugins[..route.parts.authenticating]
+}
+
+fn contains(plugins: &[Plugged], plugin: &Plugged) -> bool {
+    plugins.iter().any(|p| Arc::ptr_eq(&p.hooks, &plugin.hooks))
+}
+
+fn forked(live: &Arc<Route>, candidate: &Arc<Route>, max_body: Option<u64>) -> Route {
+    let front = front(live);
+    let branch = |route: &Arc<Route>| {
+        let mut plugins = route.parts.plugins.clone();
+        plugins.retain(|plugin| !contains(front, plugin));
+        Branch {
+            rest: stack::around(&plugins, route.parts.end.clone()),
+            max_body: route.max_body.or(max_body).unwrap_or(u64::MAX),
+            route: route.clone(),
+        }
+    };
+    let fork = Fork {
+        live: branch(live),
+        candidate: branch(candidate),
+    };
+    Route {
+        info: live.info.clone(),
+        max_body: Some(fork.live.max_body.max(fork.candidate.max_body)),
+        pipeline: stack::around(front, Pipeline::of(fork)),
+        first: live.first.clone(),
+        prefixes: live.prefixes.clone(),
+        guards: None,
+        parts: stack::Parts::default(),
+    }
+}
+
+impl Answer for Fork {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let undecided = ctx.vars().get::<Undecided>().cloned();
+        let mut branch = &self.live;
+        if let Some(Undecided { split, params }) = undecided {
+            let version = split.choose(&ctx, &req);
+            if version == Version::Candidate {
+                branch = &self.candidate;
+                ctx.replace_route(branch.route.info.clone(), params);
+            }
+            split.observe(&ctx, version, Some(&branch.route));
+        }
+        // The router has applied the larger limit.
+        if self.live.max_body != self.candidate.max_body
+            && let Err(error) = branch.route.limit_body(&mut req, branch.max_body)
+        {
+            return Box::pin(std::future::ready(Err(error.into())));
+        }
+        branch.rest.answer_in(ctx, req)
+    }
+}

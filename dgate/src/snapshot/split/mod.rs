@@ -1,0 +1,151 @@
+//! A namespace with two versions during a rollout. A hash of the request chooses the version. Requests that reach the
+//! same route in both versions are not counted.
+
+mod consumer;
+mod figures;
+mod trial;
+
+pub(crate) use figures::{Counters, Counts, Figures};
+
+use super::compile::Kept;
+use super::{Route, Routed, Site, Table};
+use crate::resource::rollout::{Percent, Rollout};
+use dgate_core::metrics::RouteMetrics;
+use dgate_core::upstream::HashKey;
+use dgate_core::{Error, Exchange, Request};
+use figures::Version;
+use http::{HeaderName, HeaderValue};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The candidate of a rollout, compiled on top of the live version.
+pub(crate) struct Split {
+    pub(crate) rollout: Arc<Rollout>,
+    pub(crate) counters: Arc<Counters>,
+    suspended: AtomicBool,
+    pub(super) live: Arc<Table>,
+    candidate: Site,
+    /// The parts of the candidate, for the next compilation.
+    pub(super) kept: Kept,
+    preview: Option<(HeaderName, HeaderValue)>,
+    /// The value of `X-DGate-Rollout`.
+    header: HeaderValue,
+    /// The metrics of the candidate's routes, sorted by [`address`]. The first entry is for requests without a route.
+    metrics: Vec<(usize, RouteMetrics)>,
+    forks: consumer::Forks,
+}
+
+/// Identifies a compiled route. Both versions share the routes that the rollout does not change.
+fn address(route: Option<&Arc<Route>>) -> usize {
+    route.map_or(0, |route| Arc::as_ptr(route).addr())
+}
+
+impl Split {
+    /// `older` is the same rollout in the previous snapshot.
+    pub(super) fn new(
+        rollout: Arc<Rollout>,
+        live: Arc<Table>,
+        candidate: Arc<Table>,
+        kept: Kept,
+        older: Option<&Self>,
+    ) -> Self {
+        let mut metrics = vec![(0, RouteMetrics::default().of_rollout(rollout.id))];
+        for route in &candidate.routes {
+            metrics.push((
+                address(Some(route)),
+                route.info.metrics.of_rollout(rollout.id),
+            ));
+        }
+        metrics.sort_by_key(|(route, _)| *route);
+        let preview = rollout.settings.preview.as_ref();
+        Self {
+            counters: match older {
+                Some(older) if older.rollout.round == rollout.round => older.counters.clone(),
+                _ => Arc::new(Counters::new()),
+            },
+            suspended: AtomicBool::new(false),
+            live,
+            candidate: Site::of(candidate),
+            kept,
+            preview: preview.and_then(|p| p.header.parse().ok().zip(p.value.parse().ok())),
+            header: rollout.id.into(),
+            metrics,
+            forks: consumer::Forks::default(),
+            rollout,
+        }
+    }
+
+    /// Like [`Site::resolve`], in the version that the request belongs to. `max_body` is the gateway's limit.
+    pub(crate) fn resolve(
+        self: &Arc<Self>,
+        live: &Site,
+        ctx: &Exchange,
+        req: &mut Request,
+        max_body: Option<u64>,
+    ) -> Result<Routed, Error> {
+        if self.suspended.load(Relaxed) {
+            return live.resolve(ctx, req);
+        }
+        let previewed = self
+            .preview
+            .as_ref()
+            .is_some_and(|(name, value)| req.headers().get(name) == Some(value));
+        if !previewed
+            && self.sticky() == Some(&HashKey::Consumer)
+            && let Some(routed) = self.fork(live, ctx, req, max_body)
+        {
+            return Ok(routed);
+        }
+        let version = match previewed {
+            true => Version::Candidate,
+            false => self.choose(ctx, req),
+        };
+        let (chosen, other) = match version {
+            Version::Live => (live, &self.candidate),
+            Version::Candidate => (&self.candidate, live),
+        };
+        let other = address(other.table.route_of(req));
+        let routed = chosen.resolve(ctx, req)?;
+        let route = match &routed {
+            Routed::Route(route, _) => Some(route),
+            // Compared with the 404 of the live version, a new route would always be slow, and never have too many errors.
+            _ if version == Version::Live => return Ok(routed),
+            _ => None,
+        };
+        if address(route) != other {
+            self.observe(ctx, version, route);
+        }
+        Ok(routed)
+    }
+
+    /// Sends all requests to the live version until the next snapshot. For a node that cannot follow or store the end
+    /// of the rollout.
+    pub(crate) fn suspend(&self) {
+        self.suspended.store(true, Relaxed);
+    }
+
+    fn sticky(&self) -> Option<&HashKey> {
+        self.rollout.settings.sticky.0.as_option()
+    }
+
+    /// The version for a request. The result is the same on all nodes.
+    fn choose(&self, ctx: &Exchange, req: &Request) -> Version {
+        let hash = |key: &HashKey| key.hash_of(ctx, req.headers(), req.uri());
+        let hash = match self.sticky() {
+            None => None,
+            // An anonymous consumer stands for many clients.
+            Some(HashKey::Consumer) if !ctx.is_authenticated() => hash(&HashKey::ClientIp),
+            Some(key) => hash(key).or_else(|| hash(&HashKey::ClientIp)),
+        };
+        // Each rollout starts at another point of the circle (golden ratio), so the same clients are not always first.
+        let start = self.rollout.id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let point = hash
+            .unwrap_or_else(|| fastrand::u64(..))
+            .wrapping_add(start)
+            >> 32;
+        match point * u64::from(Percent::ALL.0) < u64::from(self.rollout.share().0) << 32 {
+            true => Version::Candidate,
+            false => Version::Live,
+        }
+    }
+}

@@ -1,0 +1,423 @@
+//! Builds a gateway in a program. The binary uses the same builder.
+
+use super::in_thread;
+use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node};
+use crate::control::Control;
+use crate::gateway::{DGate, Declared, Settings, StartError, open_storage, take_declared};
+use crate::server::{self, Listen};
+use crate::snapshot::router::Pattern;
+use crate::snapshot::{Compiler, Globals};
+use dgate_core::layer::RetryConfig;
+use dgate_core::pipeline::Inner;
+use dgate_core::registry::{Factory, Mode};
+use dgate_core::{Pipeline, PipelineLayer, Plugin, Registry, Upstream};
+use std::any::Any;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tower_layer::Layer;
+
+/// Builds a [`DGate`]. The first layer added is the outermost. All layers are outside the router.
+#[must_use = "a builder does nothing until `.build()`, `.serve(…)`, `.run()` or `.cli()`"]
+#[derive(Clone, Default)]
+pub struct Builder {
+    layers: Vec<PipelineLayer>,
+    upstream_layers: Vec<PipelineLayer>,
+    pub(super) listeners: Vec<Listener>,
+    routes: Vec<(String, Own)>,
+    registry: Registry,
+    /// Whether a function of the program creates a plugin. It may wait for the program's runtime.
+    has_factories: bool,
+    pub(super) config: Option<Config>,
+    resources: Option<Node>,
+    files: Files,
+    source: Option<PathBuf>,
+    /// The folder for relative paths in the configuration.
+    base: PathBuf,
+    pub(super) file: Option<ConfigFile>,
+    #[cfg(feature = "cli")]
+    pub(super) demo: bool,
+    #[cfg(all(feature = "cli", feature = "js"))]
+    engine: Option<crate::js::Engine>,
+    #[cfg(all(feature = "cli", feature = "js"))]
+    outside: Option<Arc<dyn crate::js::Outside>>,
+    #[cfg(feature = "admin")]
+    pub(super) admin: Option<crate::admin::Admin>,
+}
+
+/// The file that has the configuration.
+#[derive(Clone)]
+pub(super) enum ConfigFile {
+    Named(PathBuf),
+    /// The one that `dgate serve` finds.
+    Searched,
+}
+
+impl ConfigFile {
+    pub(super) fn load(&self) -> Result<Loaded, ConfigError> {
+        let environment = Environment::of_process();
+        match self {
+            Self::Named(path) => config::load_file(path, &environment),
+            Self::Searched => config::load(None, &environment, Path::new("")),
+        }
+    }
+}
+
+/// A listener that the program adds.
+#[derive(Clone)]
+pub(super) enum Listener {
+    Plain(String),
+    #[cfg(feature = "tls")]
+    Tls(String, Arc<rustls::ServerConfig>),
+}
+
+/// A route that the program adds.
+#[derive(Clone)]
+enum Own {
+    /// Forwards to a URL. Created when the configuration is known.
+    Proxy(String),
+    Stack(Pipeline),
+}
+
+impl Own {
+    fn pipeline(self, globals: &Globals, layers: &[PipelineLayer]) -> Result<Pipeline, String> {
+        match self {
+            Self::Stack(stack) => Ok(stack),
+            Self::Proxy(url) => {
+                let mut upstream = Upstream::builder()
+                    .endpoint(url)
+                    .retry(RetryConfig::default());
+                for layer in layers {
+                    upstream = upstream.layer(layer.clone());
+                }
+                if let Some(via) = &globals.via {
+                    upstream = upstream.via(via.clone());
+                }
+                upstream
+                    .build()
+                    .map(Upstream::pipeline)
+                    .map_err(|e| e.to_string())
+            }
+        }
+    }
+}
+
+impl DGate {
+    /// Starts to build a gateway.
+    pub fn builder() -> Builder {
+        Builder::default()
+    }
+}
+
+impl Builder {
+    /// Adds a layer around the router. It sees errors from further in as responses.
+    ///
+    /// `dgate::layer::trace()` is always included, so adding it has no effect.
+    pub fn layer<L>(mut self, layer: L) -> Self
+    where
+        L: Layer<Pipeline> + Send + Sync + 'static,
+        L::Service: Inner,
+    {
+        self.layers.push(PipelineLayer::new(layer));
+        self
+    }
+
+    /// Adds a layer around each attempt of the configuration's services and of [`Self::proxy`] routes. See
+    /// [`UpstreamBuilder::layer`](dgate_core::upstream::UpstreamBuilder::layer).
+    pub fn upstream_layer<L>(mut self, layer: L) -> Self
+    where
+        L: Layer<Pipeline> + Send + Sync + 'static,
+        L::Service: Inner,
+    {
+        self.upstream_layers.push(PipelineLayer::new(layer));
+        self
+    }
+
+    /// Adds a listener for plain HTTP.
+    pub fn listen(mut self, address: impl AsRef<str>) -> Self {
+        self.listeners
+            .push(Listener::Plain(address.as_ref().to_owned()));
+        self
+    }
+
+    /// Adds a listener for HTTPS. It uses only `tls`, and not the certificates of domains. For HTTP/2, list `h2` and
+    /// `http/1.1` in `alpn_protocols`.
+    #[cfg(feature = "tls")]
+    pub fn listen_tls(mut self, address: impl AsRef<str>, tls: Arc<rustls::ServerConfig>) -> Self {
+        self.listeners
+            .push(Listener::Tls(address.as_ref().to_owned(), tls));
+        self
+    }
+
+    pub(crate) fn own_listeners(&self) -> Result<Vec<Listen>, StartError> {
+        let parse = |listener: &Listener| match listener {
+            Listener::Plain(address) => Listen::parse(address),
+            #[cfg(feature = "tls")]
+            Listener::Tls(address, tls) => Listen::parse(address).map(|plain| Listen {
+                tls: Some(server::Tls::Fixed(tls.clone())),
+                ..plain
+            }),
+        };
+        self.listeners.iter().map(parse).collect()
+    }
+
+    /// Forwards requests for a path to an upstream, with the default retries and time limits of a service.
+    pub fn proxy(mut self, path: &str, url: impl Into<String>) -> Self {
+        self.routes.push((path.to_owned(), Own::Proxy(url.into())));
+        self
+    }
+
+    /// Answers requests for a path with your own stack, tower service or axum handler. Such routes belong to namespace
+    /// `default`.
+    pub fn route<S: Inner>(mut self, path: &str, stack: S) -> Self {
+        let stack = match (&stack as &dyn Any).downcast_ref::<Upstream>() {
+            Some(upstream) => upstream.clone().pipeline(),
+            None => Pipeline::new(stack),
+        };
+        self.routes.push((path.to_owned(), Own::Stack(stack)));
+        self
+    }
+
+    /// Registers a native plugin. Resources can then use it by name.
+    pub fn plugin<P: Plugin>(mut self) -> Self {
+        self.registry.add::<P>();
+        self
+    }
+
+    /// Registers a native plugin that `factory` creates instead of [`Plugin::new`], with values of the program.
+    ///
+    /// `factory` is `|config, setup| Ok(plugin)`, or `|config, setup| async move { Ok(plugin) }` with a time limit of 30
+    /// seconds. It runs for each place that lists the plugin. An error rejects the configuration.
+    pub fn plugin_with<P: Plugin, M: Mode>(mut self, factory: impl Factory<P, M>) -> Self {
+        self.registry.add_with::<P, M>(factory);
+        self.has_factories = true;
+        self
+    }
+
+    /// Sets the configuration.
+    pub fn config(mut self, config: Config) -> Self {
+        self.config = Some(config);
+        self
+    }
+
+    /// Reads the configuration and its resources from a file. The extension selects YAML, JSON or TOML.
+    pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
+        self.file = Some(ConfigFile::Named(path.as_ref().to_owned()));
+        self
+    }
+
+    /// Searches for the configuration file like `dgate serve`, unless the builder already has a configuration.
+    pub fn find_config(mut self) -> Self {
+        if self.config.is_none() {
+            self.file.get_or_insert(ConfigFile::Searched);
+        }
+        self
+    }
+
+    /// Reads the configuration file, if there is one.
+    pub(super) fn load(mut self) -> Result<Self, StartError> {
+        match self.file.take() {
+            Some(file) => Ok(self.loaded(file.load()?)),
+            None => Ok(self),
+        }
+    }
+
+    /// Reads the configuration and removes it from the builder.
+    #[cfg(feature = "cli")]
+    pub(super) fn take_config(&mut self) -> Result<Option<Loaded>, StartError> {
+        if let Some(file) = self.file.take() {
+            return Ok(Some(file.load()?));
+        }
+        Ok(self.config.take().map(|config| Loaded {
+            resources: self
+                .resources
+                .take()
+                .or_else(|| config.resources.as_ref().map(Node::from_json)),
+            config,
+            files: self.files.clone(),
+            source: self.source.take(),
+            base_dir: self.base.clone(),
+        }))
+    }
+
+    /// A builder with only the plugins of this one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn only_plugins(&self) -> Self {
+        Self {
+            registry: self.registry.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// A builder with what decides whether a configuration is valid: the plugins and routes of this one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn for_check(&self) -> Self {
+        Self {
+            routes: self.routes.clone(),
+            ..self.only_plugins()
+        }
+    }
+
+    /// A builder with the plugins, routes and layers of this one.
+    #[cfg(all(feature = "cli", feature = "js"))]
+    pub(crate) fn for_dev(&self) -> Self {
+        Self {
+            layers: self.layers.clone(),
+            upstream_layers: self.upstream_layers.clone(),
+            ..self.for_check()
+        }
+    }
+
+    /// Sets a configuration that is already loaded, including the positions of its resources.
+    pub fn loaded(mut self, loaded: Loaded) -> Self {
+        self.config = Some(loaded.config);
+        self.resources = loaded.resources;
+        self.files = loaded.files;
+        self.source = loaded.source;
+        self.base = loaded.base_dir;
+        self
+    }
+
+    /// Sets the engine for modules.
+    #[cfg(all(feature = "cli", feature = "js"))]
+    pub(crate) fn engine(mut self, engine: crate::js::Engine) -> Self {
+        self.engine = Some(engine);
+        self
+    }
+
+    /// Passes on the log output and exceptions of modules, in addition to logging them.
+    #[cfg(all(feature = "cli", feature = "js"))]
+    pub(crate) fn outside(mut self, outside: Arc<dyn crate::js::Outside>) -> Self {
+        self.outside = Some(outside);
+        self
+    }
+
+    /// Adds an Admin API, which starts when the gateway serves. It replaces that of the configuration.
+    #[cfg(feature = "admin")]
+    pub fn admin(mut self, admin: crate::admin::Admin) -> Self {
+        self.admin = Some(admin);
+        self
+    }
+
+    /// Validates and compiles everything. Does not open listeners.
+    ///
+    /// # Errors
+    /// All errors in the configuration, resources and routes.
+    pub async fn build(self) -> Result<DGate, StartError> {
+        match self.has_factories {
+            true => self.build_in_thread().await,
+            false => self.build_now(),
+        }
+    }
+
+    /// Builds without blocking the caller's runtime.
+    pub(super) async fn build_in_thread(self) -> Result<DGate, StartError> {
+        let runtime = tokio::runtime::Handle::try_current().ok();
+        let build = move || {
+            let _within = runtime.as_ref().map(|runtime| runtime.enter());
+            self.build_now()
+        };
+        in_thread("dgate-start", build).await?
+    }
+
+    pub(crate) fn build_now(mut self) -> Result<DGate, StartError> {
+        #[cfg(feature = "tls")]
+        make_first_random_bytes();
+        self = self.load()?;
+        let config = self.config.unwrap_or_default();
+        // Connection pools have one part per worker, so the number must be known first.
+        dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
+        #[cfg(feature = "plugins")]
+        crate::plugins::register(&mut self.registry);
+        let globals = Settings::globals(&config);
+        let ledger = open_storage(config.storage.as_ref(), &self.base)?;
+        ledger.begin(time::OffsetDateTime::now_utc());
+        let mut compiler = Compiler::new(Arc::new(self.registry), globals.clone())
+            .with_upstream_layers(self.upstream_layers.clone());
+        #[cfg(feature = "js")]
+        {
+            let reached = Arc::new(crate::control::Reached(ledger.clone()));
+            #[cfg(feature = "cli")]
+            let engine = match self.outside {
+                Some(outside) => {
+                    crate::js::Engine::within(outside, Some(reached.clone()), Some(reached))
+                }
+                None => crate::js::Engine::with_stores(Some(reached.clone()), Some(reached)),
+            };
+            #[cfg(not(feature = "cli"))]
+            let engine = crate::js::Engine::with_stores(Some(reached.clone()), Some(reached));
+            compiler = compiler.with_engine(engine);
+        }
+        #[cfg(all(feature = "cli", feature = "js"))]
+        if let Some(engine) = self.engine {
+            compiler = compiler.with_engine(engine);
+        }
+        let mut known = std::collections::HashSet::new();
+        let mut wrong = Vec::new();
+        for (path, own) in self.routes {
+            let made = match Pattern::parse(&path) {
+                Ok(_) if !known.insert(path.clone()) => {
+                    Err("the program has a route with this path already".to_owned())
+                }
+                Ok(pattern) => own
+                    .pipeline(&globals, &self.upstream_layers)
+                    .map(|pipeline| compiler.own_route(pattern, pipeline)),
+                Err(error) => Err(error.to_string()),
+            };
+            if let Err(reason) = made {
+                wrong.push((path, reason));
+            }
+        }
+        if !wrong.is_empty() {
+            return Err(StartError::Routes(wrong));
+        }
+        let control = Control::unserved(compiler, ledger);
+        let resources = self
+            .resources
+            .or_else(|| config.resources.as_ref().map(Node::from_json));
+        let declared = resources.as_ref().map(|bundle| Declared {
+            bundle,
+            files: &self.files,
+            source: self.source.as_deref(),
+            prefix: "/resources",
+        });
+        // In a cluster, the resources of the file go through its log, as soon as this node takes part.
+        if config.cluster.is_none()
+            && let Err(error) = take_declared(&control, declared.as_ref(), None)
+        {
+            // The file alone is valid, so something conflicts with it that came over the Admin API. The gateway starts
+            // without the changes of the file, because otherwise nobody could correct that.
+            let valid = |file: &Declared<'_>| control.compiles_alone(file.bundle);
+            let stored = control.state().revision() > 0;
+            if !stored
+                || !matches!(error, StartError::Config(_))
+                || !declared.as_ref().is_none_or(valid)
+            {
+                return Err(error);
+            }
+            tracing::error!(%error, "the configuration file conflicts with the stored state, which stays in effect");
+            control.set_conflict(error.to_string());
+        }
+        control.serve_stored().map_err(|rejection| {
+            let found = rejection.into_diagnostics();
+            StartError::Config(ConfigError::placed(self.source.as_deref(), found))
+        })?;
+        let gateway = DGate::new(Settings::new(&config), control, &self.layers);
+        if config.cluster.is_none() {
+            gateway.control().supervise_rollouts();
+        }
+        Ok(gateway)
+    }
+}
+
+/// The first random bytes of the cryptographic library may take 50 ms, because it collects entropy from CPU timing
+/// unless it is built without that. This runs in parallel to the start, and not in the first TLS handshake.
+#[cfg(feature = "tls")]
+fn make_first_random_bytes() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| {
+        // If no thread can be started, the first handshake does it.
+        let _ = std::thread::Builder::new()
+            .name("dgate-random".to_owned())
+            .spawn(|| aws_lc_rs::rand::fill(&mut [0; 1]));
+    });
+}

@@ -1,0 +1,87 @@
+//! `dgate serve --demo`: runs an echo upstream in this process, with routes and modules in namespace `demo`.
+
+use crate::resource::{Key, Kind, Spec, State};
+use axum::Json;
+use axum::extract::Request;
+use axum::response::IntoResponse;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+
+/// Maximum size of the echoed body.
+const MAX_ECHO: usize = 64 * 1024;
+
+/// Starts the echo upstream on a free port of 127.0.0.1.
+pub(crate) async fn echo() -> std::io::Result<SocketAddr> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    tokio::spawn(async move {
+        if let Err(error) = axum::serve(listener, axum::Router::new().fallback(answer)).await {
+            tracing::error!(%error, "the demo's echo upstream ended");
+        }
+    });
+    Ok(address)
+}
+
+/// Responds with the received request.
+async fn answer(req: Request) -> impl IntoResponse {
+    let (head, body) = req.into_parts();
+    let headers: Vec<_> = head
+        .headers
+        .iter()
+        .map(|(n, v)| json!([n.as_str(), String::from_utf8_lossy(v.as_bytes())]))
+        .collect();
+    let body = axum::body::to_bytes(body, MAX_ECHO)
+        .await
+        .unwrap_or_default();
+    Json(json!({
+        "message": "hello from the demo upstream",
+        "method": head.method.as_str(),
+        "path": head.uri.to_string(),
+        "headers": headers,
+        "body": String::from_utf8_lossy(&body),
+    }))
+}
+
+/// Whether a storage contains the example resources. Earlier releases stored them, but their upstream no longer exists.
+pub(crate) fn is_left_in(state: &State) -> bool {
+    let get = |kind, name| state.get(&Key::new(kind, "demo", name)).map(|s| &s.spec);
+    let everything = matches!(
+        get(Kind::Domain, "everything"),
+        Some(Spec::Domain(domain)) if domain.patterns == ["*"]
+    );
+    let echo = matches!(
+        get(Kind::Service, "echo"),
+        Some(Spec::Service(service))
+            if matches!(&*service.urls, [one] if one.url().starts_with("http://127.0.0.1:"))
+    );
+    everything && echo
+}
+
+/// The example resources. All hosts lead to namespace `demo`.
+pub(crate) fn resources(upstream: SocketAddr) -> Value {
+    let url = format!("http://{upstream}");
+    let mut bundle = json!({
+        "namespaces": [{"name": "demo", "tags": ["example"]}],
+        "domains": [{"namespace": "demo", "name": "everything", "patterns": ["*"], "priority": -1}],
+        "services": [
+            {"namespace": "demo", "name": "echo", "urls": [url.clone()]},
+            {"namespace": "demo", "name": "versioned", "urls": [format!("{url}/v2")], "retry": {"attempts": 1}},
+        ],
+        "routes": [
+            {"namespace": "demo", "name": "echo", "paths": ["/**"], "service": "echo", "plugins": [{"name": "request-id", "config": {}}]},
+            {"namespace": "demo", "name": "user", "paths": ["/users/{id}"], "methods": ["GET"], "service": "versioned"},
+            {"namespace": "demo", "name": "api", "paths": ["/api/**"], "service": "versioned", "strip_path": true},
+        ],
+    });
+    if cfg!(feature = "js") {
+        bundle["modules"] = json!([
+            {"namespace": "demo", "name": "hello", "source": include_str!("demo/hello.ts")},
+            {"namespace": "demo", "name": "stamp", "source": include_str!("demo/stamp.ts")},
+        ]);
+        bundle["routes"][0]["modules"] = json!(["stamp"]);
+        if let Some(routes) = bundle["routes"].as_array_mut() {
+            routes.push(json!({"namespace": "demo", "name": "hello", "paths": ["/hello/{name}"], "modules": ["hello"]}));
+        }
+    }
+    bundle
+}

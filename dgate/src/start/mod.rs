@@ -1,0 +1,55 @@
+//! Builds a gateway and runs it as a process: listeners, Admin API, reloads and signals. Floor 13.
+
+mod builder;
+#[cfg(all(feature = "cli", feature = "cluster"))]
+mod cluster;
+#[cfg(feature = "cli")]
+pub(crate) mod demo;
+#[cfg(feature = "cli")]
+pub(crate) mod listeners;
+#[cfg(feature = "cli")]
+pub(crate) mod logging;
+#[cfg(feature = "cli")]
+pub(crate) mod reload;
+#[cfg(feature = "cli")]
+mod run;
+mod serve;
+pub(crate) mod signals;
+
+pub use builder::Builder;
+
+use crate::gateway::StartError;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+/// The usual size for a main thread. Compiling modules needs more than other threads get.
+const STACK: usize = 8 * 1024 * 1024;
+
+/// Runs blocking work in a new thread, which does not prevent the process from ending. A panic continues in the caller.
+pub(crate) async fn in_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StartError> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new()
+        .name(name.to_owned())
+        .stack_size(STACK);
+    // The caller may have stopped waiting.
+    let work = move || drop(done.send(catch_unwind(AssertUnwindSafe(work))));
+    thread.spawn(work).map_err(StartError::io("start"))?;
+    match result.await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(panic)) => resume_unwind(panic),
+        Err(error) => Err(StartError::io("start")(std::io::Error::other(error))),
+    }
+}
+
+/// The runtime for the Admin API and signals. The workers have their own.
+#[cfg(feature = "cli")]
+pub(crate) fn control_runtime() -> Result<tokio::runtime::Runtime, StartError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("dgate-control")
+        .enable_all()
+        .build()
+        .map_err(StartError::io("start the runtime"))
+}

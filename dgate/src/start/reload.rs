@@ -1,0 +1,128 @@
+//! Applies a changed configuration file to a running gateway.
+
+use super::builder::ConfigFile;
+use super::listeners::default_certificate;
+use crate::admin::Running;
+use crate::config::{Config, Loaded};
+use crate::gateway::{DGate, Declared, Settings, StartError, take_declared};
+use crate::server::Server;
+
+/// Reads the file again and applies it completely or not at all.
+pub(super) fn reload(
+    file: &ConfigFile,
+    demo: bool,
+    started: &Config,
+    gateway: &DGate,
+    server: &Server,
+    admin: Option<&Running>,
+) -> Result<(), StartError> {
+    let read = || {
+        let loaded = file.load()?;
+        let policy = match admin {
+            Some(admin) => {
+                let config = loaded.config.admin.clone();
+                Some((admin, admin.policy(config, loaded.source.as_deref())?))
+            }
+            None => None,
+        };
+        take_over(gateway, server, &loaded)?;
+        if let Some((admin, policy)) = policy {
+            admin.set_policy(policy);
+        }
+        let mut now = loaded.config;
+        if demo {
+            now.storage = None;
+        }
+        for what in waits_for_a_restart(started, &now) {
+            tracing::warn!("{what} has changed: restart to use the new one");
+        }
+        Ok(())
+    };
+    let result = read();
+    match &result {
+        Ok(()) => tracing::info!(
+            revision = gateway.control().state().revision(),
+            "configuration file reloaded"
+        ),
+        Err(error) => {
+            tracing::error!(%error, "the configuration file is invalid, so the old configuration stays active")
+        }
+    }
+    result
+}
+
+/// The changed settings that need a restart. [`take_over`] reports changes of `proxy.listen` itself.
+fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &'static str> {
+    let tls = |config: &Config| config.proxy.tls.as_ref().map(|tls| tls.listen.clone());
+    // Certificates are read again.
+    let cluster = |config: &Config| {
+        let mut cluster = config.cluster.clone()?;
+        cluster.tls = None;
+        Some(cluster)
+    };
+    let self_signed = |config: &Config| config.proxy.tls.as_ref().map(|tls| tls.self_signed);
+    let all = [
+        ("node", started.node != now.node),
+        ("log", started.log != now.log),
+        ("storage", started.storage != now.storage),
+        ("cluster", cluster(started) != cluster(now)),
+        ("proxy.workers", started.proxy.workers != now.proxy.workers),
+        ("proxy.tls.listen", tls(started) != tls(now)),
+        (
+            "proxy.tls.self_signed",
+            self_signed(started) != self_signed(now),
+        ),
+        ("admin.listen", started.admin.listen != now.admin.listen),
+        ("admin.tls", started.admin.tls != now.admin.tls),
+    ];
+    all.into_iter()
+        .filter_map(|(what, changed)| changed.then_some(what))
+}
+
+/// Applies a loaded configuration completely or not at all.
+pub(crate) fn take_over(
+    gateway: &DGate,
+    server: &Server,
+    loaded: &Loaded,
+) -> Result<(), StartError> {
+    let source = loaded.source.as_deref();
+    let keys = default_certificate(&loaded.config, &loaded.base_dir, source)?;
+    let declared = loaded.resources.as_ref().map(|bundle| Declared {
+        bundle,
+        files: &loaded.files,
+        source,
+        prefix: "/resources",
+    });
+    // Global plugins and `Via` are compiled into routes together with the declared resources, because each may need the
+    // other.
+    let globals = Settings::globals(&loaded.config);
+    let control = gateway.control();
+    #[cfg(feature = "cluster")]
+    if let (Some(cluster), Some(config)) = (gateway.cluster(), &loaded.config.cluster) {
+        cluster
+            .reload(config, &loaded.base_dir)
+            .map_err(StartError::io("cluster"))?;
+    }
+    take_declared(control, declared.as_ref(), Some(globals.clone()))?;
+    // If the declared resources are unchanged, the global settings are applied alone.
+    control
+        .set_globals(globals)
+        .map_err(|e| StartError::refused(e, source))?;
+    gateway.set_settings(Settings::new(&loaded.config));
+    server.reload(gateway);
+    // A self-signed certificate from the start is kept.
+    let tls = loaded.config.proxy.tls.as_ref();
+    if keys.is_some() || tls.is_some_and(|tls| !tls.self_signed) {
+        server.set_default_certificate(keys);
+    }
+    let listen: Vec<_> = loaded.config.proxy.listen.iter().map(|a| a.get()).collect();
+    if !listen
+        .iter()
+        .all(|a| a.port() == 0 || server.addresses().contains(a))
+    {
+        tracing::warn!(
+            "proxy.listen has changed: listeners are opened at start only, restart to use the new ones"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,258 @@
+//! Runs a gateway as `dgate serve` does: loads the configuration, starts everything in order, and handles signals.
+
+use super::builder::ConfigFile;
+#[cfg(feature = "cluster")]
+use super::cluster::{declare_in_cluster, start_cluster};
+use super::listeners::listeners;
+use super::reload::reload;
+use super::signals::Signals;
+use super::{Builder, control_runtime, demo, in_thread, logging};
+use crate::admin::{Admin, LogRing};
+use crate::config::{Config, Files, Limit, Loaded, Node};
+use crate::control::Ledger;
+use crate::gateway::{Declared, StartError, apply_bundle};
+use crate::server::{Inherited, Server};
+use sd_notify::NotifyState;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+impl Builder {
+    /// Does everything that `dgate serve` does: listeners, certificates, Admin API, storage, cluster and log. SIGHUP
+    /// reloads the file. SIGTERM and SIGINT start a graceful shutdown, and so does dropping the future.
+    ///
+    /// Without a configuration, only the program's listeners and Admin API are opened, or else 127.0.0.1:8080.
+    ///
+    /// ```no_run
+    /// # async fn run() -> dgate::Result<()> {
+    /// dgate::DGate::builder().config_file("dgate.yaml").run().await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The errors of [`Self::build`], and a listener that cannot be opened.
+    pub async fn run(mut self) -> Result<(), StartError> {
+        let (_waiting, dropped) = oneshot::channel();
+        // A reload blocks its thread, so it must not run on the program's runtime.
+        let run = move || {
+            let file = self.file.clone();
+            let loaded = self.take_config()?.unwrap_or_else(|| self.default_config());
+            let (_log, lines) = logging::init(&loaded.config.log)?;
+            control_runtime()?.block_on(self.run_until_stopped(loaded, file, lines, dropped))
+        };
+        in_thread("dgate-run", run).await?
+    }
+
+    /// Makes [`Self::run`] add the example routes of `dgate serve --demo`. Nothing is stored then.
+    pub fn demo(mut self, demo: bool) -> Self {
+        self.demo = demo;
+        self
+    }
+
+    fn default_config(&self) -> Loaded {
+        let mut config = Config::default();
+        config.admin.listen = Limit::None;
+        if !self.listeners.is_empty() {
+            config.proxy.listen.clear();
+        }
+        Loaded {
+            config,
+            resources: None,
+            files: Files::new(),
+            source: None,
+            base_dir: PathBuf::new(),
+        }
+    }
+
+    async fn run_until_stopped(
+        mut self,
+        mut loaded: Loaded,
+        file: Option<ConfigFile>,
+        lines: LogRing,
+        mut dropped: oneshot::Receiver<()>,
+    ) -> Result<(), StartError> {
+        let (own_listeners, own_admin) = (self.own_listeners()?, self.admin.take());
+        let (is_demo, admin_is_own) = (self.demo, own_admin.is_some());
+        let mut signals = Signals::new().map_err(StartError::io("signal handlers"))?;
+        if is_demo && loaded.config.storage.take().is_some() && loaded.source.is_some() {
+            // The echo upstream ends with this process, so its resources are not stored.
+            tracing::warn!(
+                "with --demo, the storage is not used: all changes are lost when this process ends"
+            );
+        }
+        let config = loaded.config.clone();
+        let (base, source) = (loaded.base_dir.clone(), loaded.source.clone());
+        #[cfg(feature = "cluster")]
+        let for_cluster = config.cluster.is_some().then(|| loaded.clone());
+        warn_of_timeouts(&config);
+        // Opening the storage may wait for another process. Signals still work in the meantime.
+        let gateway = tokio::select! {
+            built = self.loaded(loaded).build_in_thread() => built?,
+            _ = &mut dropped => return left(),
+            _ = signals.term.recv() => return left(),
+            _ = signals.int.recv() => return left(),
+        };
+        if is_demo {
+            let upstream = demo::echo()
+                .await
+                .map_err(StartError::io("demo upstream"))?;
+            let declared = Declared {
+                bundle: &Node::from_json(&demo::resources(upstream)),
+                files: &Files::new(),
+                source: None,
+                prefix: "",
+            };
+            apply_bundle(gateway.control(), &declared)?;
+        } else if demo::is_left_in(&gateway.control().state()) {
+            tracing::warn!(
+                "namespace `demo` remains from an earlier start with --demo, and its domain matches all hosts without \
+                 another domain: `dgate delete namespace demo --cascade` removes it"
+            );
+        }
+        // Everything that can fail runs before the first connection is accepted.
+        let mut listen = listeners(&config, &base, source.as_deref())?;
+        listen.extend(own_listeners);
+        let mut inherited = Inherited::of_process();
+        let admin = own_admin.or_else(|| {
+            let address = config.admin.listen.get()?;
+            Some(Admin::configured(
+                address,
+                config.admin.clone(),
+                &base,
+                source.as_deref(),
+            ))
+        });
+        let admin = match admin {
+            Some(admin) => {
+                let admin = admin.logs_by_default(lines);
+                admin.check()?;
+                let listener = admin.bind(&mut inherited)?;
+                Some((admin, listener))
+            }
+            None => None,
+        };
+        // Before the first request, which may write documents.
+        #[cfg(feature = "cluster")]
+        let cluster = start_cluster(&gateway, &config, &base).await?;
+        let server = Server::start_all(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let admin = match admin {
+            Some((admin, listener)) => Some(admin.start_on(&gateway, Some(listener)).await?),
+            None => None,
+        };
+        for address in server.addresses() {
+            tracing::info!(%address, "proxy listens");
+        }
+        if let Some(admin) = &admin {
+            tracing::info!(address = %admin.address(), "Admin API listens");
+        }
+        for address in inherited.unused() {
+            tracing::warn!(
+                %address,
+                "clients of an inherited listener get no response: its address is neither in proxy.listen nor in admin.listen"
+            );
+        }
+        if let (Some(admin), Some(conflict)) = (&admin, gateway.control().conflict()) {
+            admin.set_reload(Err(conflict.clone()));
+        }
+        tell_service_manager(NotifyState::Ready);
+        #[cfg(feature = "cluster")]
+        if let Some(file) = for_cluster {
+            declare_in_cluster(gateway.clone(), file);
+        }
+        loop {
+            tokio::select! {
+                _ = signals.term.recv() => break,
+                _ = signals.int.recv() => break,
+                _ = &mut dropped => break,
+                _ = signals.hangup.recv() => {
+                    let Some(file) = &file else {
+                        tracing::warn!("SIGHUP is ignored, because the configuration is not from a file");
+                        continue;
+                    };
+                    // The file must not replace the authentication that the program has set.
+                    let of_file = admin.as_ref().filter(|_| !admin_is_own);
+                    let result = reload(file, is_demo, &config, &gateway, &server, of_file);
+                    if let Some(admin) = &admin {
+                        admin.set_reload(result.map_err(|e| e.to_string()));
+                    }
+                }
+            }
+        }
+        tell_service_manager(NotifyState::Stopping);
+        let limit = gateway.settings().shutdown_timeout;
+        tracing::info!(connections = server.connections(), ?limit, "draining");
+        if let Some(admin) = &admin {
+            admin.set_draining();
+        }
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = &cluster {
+            cluster.hand_over().await;
+        }
+        let ledger = gateway.control().ledger();
+        let mut drained = std::pin::pin!(server.shutdown(limit));
+        let successor = tokio::select! {
+            () = &mut drained => false,
+            () = wanted(ledger) => true,
+        };
+        // The Admin API ends after the proxy, so that `/readyz` returns 503 during the shutdown, unless another process
+        // needs its port.
+        if let Some(admin) = admin {
+            admin.end().await;
+        }
+        // After the last request, which may write documents.
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = cluster {
+            cluster.end().await;
+        }
+        if let Err(error) = ledger.close() {
+            tracing::error!(%error, "cannot close the storage properly");
+        }
+        if successor {
+            tracing::info!("released the storage for the next process");
+            drained.await;
+        }
+        tracing::info!("stopped");
+        Ok(())
+    }
+}
+
+/// How long requests in flight may still use the storage while another process waits for it. That process cannot serve
+/// without the storage, and an event stream may stay open until `proxy.shutdown_timeout`.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Returns after another process has waited for the storage for [`GRACE`].
+async fn wanted(ledger: &Ledger) {
+    while !ledger.is_wanted() {
+        tokio::time::sleep(GRACE / 10).await;
+    }
+    tokio::time::sleep(GRACE).await;
+}
+
+/// Notifies the service manager, for units with `Type=notify`. Has no effect without a service manager.
+fn tell_service_manager(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify the service manager");
+    }
+}
+
+fn left() -> Result<(), StartError> {
+    tracing::info!("stopped before the start was complete");
+    Ok(())
+}
+
+/// Warns if a new process would give up before this one has released the storage, because then no process would run.
+fn warn_of_timeouts(config: &Config) {
+    let Some(storage) = &config.storage else {
+        return;
+    };
+    let (lock, shutdown) = (
+        storage.lock_timeout.get(),
+        config.proxy.shutdown_timeout.get(),
+    );
+    if lock < shutdown {
+        tracing::warn!(
+            "storage.lock_timeout ({lock:?}) is below proxy.shutdown_timeout ({shutdown:?}): a successor may give up \
+             before this process has left the storage"
+        );
+    }
+}

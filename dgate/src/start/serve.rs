@@ -1,0 +1,77 @@
+//! Serves a gateway at the addresses of a program, without the listeners of a configuration.
+
+use super::{Builder, signals};
+use crate::config::Config;
+use crate::gateway::StartError;
+use crate::server::{Inherited, Server};
+
+impl Builder {
+    /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish.
+    ///
+    /// The listeners of the configuration stay closed, and the log names them. `run` opens them.
+    ///
+    /// # Errors
+    /// The errors of [`Self::build`], and an address that cannot be bound.
+    pub async fn serve(self, address: impl AsRef<str>) -> Result<(), StartError> {
+        let from_file = self.file.is_some();
+        let builder = self.listen(address).load()?;
+        let listen = builder.own_listeners()?;
+        let mut closed = builder
+            .config
+            .as_ref()
+            .map(|config| configured(config, from_file))
+            .unwrap_or_default();
+        #[cfg(feature = "admin")]
+        let admin = builder.admin.clone();
+        let gateway = builder.build().await?;
+        let terminated = signals::terminated().map_err(StartError::io("signal handler"))?;
+        let workers = gateway.settings().workers;
+        let server = Server::start_all(&gateway, listen, workers, &mut Inherited::none())?;
+        #[cfg(feature = "admin")]
+        let admin = match admin {
+            Some(admin) => Some(admin.start(&gateway).await?),
+            None => None,
+        };
+        closed.retain(|(_, address)| !server.addresses().contains(address));
+        #[cfg(feature = "admin")]
+        closed.retain(|(_, address)| {
+            admin
+                .as_ref()
+                .is_none_or(|admin| admin.address() != *address)
+        });
+        for (field, address) in closed {
+            tracing::warn!(field, %address, "`serve` does not open this listener of the configuration: use `run`");
+        }
+        terminated.await;
+        #[cfg(feature = "admin")]
+        if let Some(admin) = &admin {
+            admin.set_draining();
+        }
+        server.shutdown(gateway.settings().shutdown_timeout).await;
+        Ok(())
+    }
+}
+
+/// The listeners of a configuration with their fields. Default addresses count only if it comes from a file.
+fn configured(config: &Config, from_file: bool) -> Vec<(&'static str, std::net::SocketAddr)> {
+    let (mut all, default) = (Vec::new(), Config::default());
+    if from_file || config.proxy.listen != default.proxy.listen {
+        all.extend(
+            config
+                .proxy
+                .listen
+                .iter()
+                .map(|a| ("proxy.listen", a.get())),
+        );
+    }
+    if let Some(tls) = &config.proxy.tls {
+        all.extend(tls.listen.iter().map(|a| ("proxy.tls.listen", a.get())));
+    }
+    if from_file || config.admin.listen != default.admin.listen {
+        all.extend(config.admin.listen.get().map(|a| ("admin.listen", a.get())));
+    }
+    if let Some(cluster) = &config.cluster {
+        all.push(("cluster.listen", cluster.listen.get()));
+    }
+    all
+}

@@ -1,0 +1,72 @@
+//! Sets the permissions and the owner of a storage folder and its files.
+//!
+//! The folder may already exist, and root may open the storage of a gateway that runs as another user, for example to
+//! rotate its key. In both cases, other users must have no access, and the gateway must keep its access.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
+use std::path::Path;
+
+/// The permission bits for users that are neither the owner nor in the group.
+pub(super) const OTHERS: u32 = 0o007;
+
+/// Gives a file to the owner of its folder, if this process may do that. For root it is necessary.
+pub(super) fn give_to_owner(path: &Path) {
+    let folder = path.parent().filter(|parent| *parent != Path::new(""));
+    let folder = fs::metadata(folder.unwrap_or(Path::new(".")));
+    if let (Ok(folder), Ok(file)) = (folder, fs::symlink_metadata(path))
+        && folder.uid() != file.uid()
+    {
+        let _ = lchown(path, Some(folder.uid()), Some(folder.gid()));
+    }
+}
+
+/// Copies the owner, the group and the permissions of a replaced file to the new one.
+pub(super) fn make_alike(new: &File, old: &Metadata) -> io::Result<()> {
+    let made = new.metadata()?;
+    if (made.uid(), made.gid()) != (old.uid(), old.gid()) {
+        let group_reads = old.mode() & 0o040 != 0;
+        fchown(new, Some(old.uid()), Some(old.gid())).or_else(|error| match group_reads {
+            // For processes that are in the group but do not run as root.
+            true => fchown(new, None, Some(old.gid())),
+            false => Err(error),
+        })?;
+    }
+    new.set_permissions(Permissions::from_mode(old.mode() & 0o770))
+}
+
+/// Removes the permissions of other users from a folder. The group keeps its permissions, because Kubernetes uses them
+/// to give a pod access to its volumes (`fsGroup`).
+#[cfg(feature = "sled")]
+pub(super) fn close_to_others(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.mode() & 0o7777;
+    match mode & OTHERS {
+        0 => Ok(()),
+        _ => fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)),
+    }
+}
+
+/// Gives all files of a storage to the owner of its folder, and excludes them from git, because the key is one of them.
+#[cfg(feature = "sled")]
+pub(super) fn settle(path: &Path) {
+    // Lists the names explicitly, because the folder may contain other files.
+    const IGNORED: &str = "# Made by DGate: what it stores, and the key that opens it.\n\
+                           /.gitignore\n/DAMAGED\n/lock\n/next\n/secret.key*\n/state/\n/state.damaged-*\n";
+    let ignore = path.join(".gitignore");
+    if let Ok(mut file) = File::create_new(&ignore) {
+        let _ = io::Write::write_all(&mut file, IGNORED.as_bytes());
+    }
+    for name in [".gitignore", "lock", "next", "state"] {
+        give_to_owner(&path.join(name));
+    }
+    let mut folders = vec![path.join("state")];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+            give_to_owner(&entry.path());
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                folders.push(entry.path());
+            }
+        }
+    }
+}

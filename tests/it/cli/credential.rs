@@ -1,0 +1,81 @@
+//! `dgate credential`.
+
+use super::*;
+
+#[test]
+fn credentials_are_added_listed_and_removed() {
+    let gateway = gateway();
+    let place = client(&gateway).file("password.txt", "open sesame");
+    does(&place, &["put", "consumer", "ann"]);
+    let list = || json_of(&place, &["credential", "list", "ann"]);
+    assert_eq!(list(), json!([]));
+
+    // Only the key is on stdout, so that it can go into a file.
+    for quiet in [&[][..], &["--quiet"]] {
+        let key = does(&place, &[&["credential", "add", "ann"][..], quiet].concat());
+        assert_eq!((key.len(), key.ends_with('\n')), (65, true), "{key}");
+    }
+    let password = ["basic.username=ann", "basic.password=@password.txt"];
+    let added = does(
+        &place,
+        &[&["credential", "add", "default/ann"][..], &password].concat(),
+    );
+    assert_eq!(added, "added credential ann to consumer default/ann\n");
+    let until = "expires_at=2099-12-31T00:00:00Z";
+    let made = json_of(&place, &["credential", "add", "ann", until]);
+    assert!(
+        made["key"].is_string() && made["expires_at"].is_string(),
+        "{made}"
+    );
+
+    assert_eq!(list().as_array().map(Vec::len), Some(4));
+    let id = made["id"].as_str().unwrap();
+    let table = does(&place, &["credential", "list", "ann"]);
+    assert!(
+        table.contains(id) && table.contains("2099-12-31"),
+        "{table}"
+    );
+
+    let gone = does(&place, &["credential", "remove", "ann", id]);
+    assert_eq!(
+        gone,
+        format!("removed credential {id} from consumer default/ann\n")
+    );
+    let remove = ["credential", "remove", "ann", id];
+    fails(
+        &place,
+        &remove,
+        1,
+        &[id, "dgate credential list default/ann"],
+    );
+    fails(
+        &place,
+        &["credential", "add", "eve"],
+        1,
+        &["default/eve", "does not exist"],
+    );
+    fails(
+        &place,
+        &["credential", "add", "ann", "kee=x"],
+        78,
+        &["did you mean `key`"],
+    );
+}
+
+#[test]
+fn a_key_from_a_file_has_no_final_line_break() {
+    let gateway = gateway();
+    let place = client(&gateway).file("key.txt", "0123456789abcdef\n");
+    does(&place, &["put", "consumer", "ann"]);
+    let added = json_of(&place, &["credential", "add", "ann", "key=@key.txt"]);
+    // The id is the start of the key's SHA-256.
+    assert_eq!(added["id"], "9f9f5111f7b2");
+}
+
+#[test]
+fn errors_escape_control_characters() {
+    let gateway = gateway();
+    let done = client(&gateway).run(&["credential", "add", "a\x1b[2Jb"]);
+    assert!(done.stderr.contains("a\\u{1b}[2Jb"), "{done:?}");
+    assert!(!done.stderr.contains('\x1b'), "{done:?}");
+}

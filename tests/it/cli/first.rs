@@ -1,0 +1,121 @@
+//! Tests of typical first steps with an empty gateway.
+
+use super::*;
+use dgate_tests::client::get;
+use dgate_tests::upstream::TestUpstream;
+use std::io::Read;
+use std::process::Stdio;
+
+#[tokio::test]
+async fn an_empty_gateway_becomes_a_proxy_with_two_commands() {
+    let upstream = TestUpstream::echo();
+    let gateway = Process::start(json!({}));
+    let place = client(&gateway);
+    let spaces = json_of(&place, &["list", "namespaces"]);
+    assert_eq!(
+        (&spaces[0]["name"], spaces[1].is_null()),
+        (&json!("default"), true)
+    );
+    let urls = format!("urls=http://{}", upstream.addr());
+    let created = "created service default/orders, revision 1\n";
+    assert_eq!(does(&place, &["put", "service", "orders", &urls]), created);
+    let route = [
+        "put",
+        "route",
+        "orders",
+        "paths=/orders/**",
+        "service=orders",
+        "methods=GET,POST",
+    ];
+    does(&place, &route);
+    assert_eq!(get(gateway.addr(), "/orders/7").await.status, 200);
+    assert_eq!(get(gateway.addr(), "/other").await.status, 404);
+    // An export has the same content as a configuration file.
+    place.write("state.yaml", &does(&place, &["export"]));
+    let same = "nothing to change, revision 2\n";
+    assert_eq!(
+        does(&place, &["apply", "--prune", "-f", "state.yaml"]),
+        same
+    );
+}
+
+#[test]
+fn commands_end_quietly_if_their_output_is_closed() {
+    let gateway = gateway();
+    let place = client(&gateway).file(
+        "a.yaml",
+        "services: [{ name: svc, urls: [\"http://127.0.0.1:9\"] }]\n",
+    );
+    for (args, code) in [
+        (&["completions", "bash"][..], 0),
+        (&["module", "types"], 0),
+        (&["export"], 0),
+        (&["list", "plugins", "-o", "json"], 0),
+        (&["diff", "-f", "a.yaml", "--exit-code"], 3),
+    ] {
+        let mut child = place.spawn(args, Stdio::piped());
+        drop(child.stdout.take());
+        let mut said = String::new();
+        child
+            .stderr
+            .take()
+            .unwrap()
+            .read_to_string(&mut said)
+            .unwrap();
+        let ended = child.wait().unwrap();
+        assert_eq!((ended.code(), said.as_str()), (Some(code), ""), "{args:?}");
+    }
+}
+
+#[test]
+fn messages_may_start_with_a_hyphen_but_not_be_missing() {
+    let gateway = gateway();
+    let place = client(&gateway).file("a.yaml", "namespaces: [{ name: shop }]\n");
+    let message = "- orders move\n- mails stay";
+    does(&place, &["apply", "-f", "a.yaml", "-m", message]);
+    does(&place, &["rollback", "1", "--message", "-1"]);
+    let all = json_of(&place, &["revisions"]);
+    assert_eq!(
+        (&all[0]["message"], &all[1]["message"]),
+        (&json!("-1"), &json!(message))
+    );
+    for forgotten in ["--dry-run", "-q"] {
+        let done = ends(place.run(&["apply", "-f", "a.yaml", "-m", forgotten]), 2);
+        assert!(
+            done.stderr.contains("a value is required for '--message"),
+            "{done:?}"
+        );
+    }
+    // The same applies to a key.
+    does(&place, &["list", "ns", "--key", "-abc"]);
+}
+
+#[test]
+fn output_of_get_can_be_put_back_unchanged() {
+    let gateway = gateway();
+    let place = client(&gateway).variable("HOME", "/root");
+    let text = "set ${HOME} first, $${HOME} and ${UNSET}";
+    let plugin = json!([{"name": "mock", "config": {"body": text}}]);
+    let plugins = format!("plugins:={plugin}");
+    does(&place, &["put", "route", "help", "paths=/help", &plugins]);
+    for form in ["table", "yaml", "json"] {
+        place.write("help", &does(&place, &["get", "route", "help", "-o", form]));
+        let done = ends(place.run(&["put", "route", "help", "-f", "help"]), 0);
+        assert_eq!(
+            done.stdout,
+            "nothing to change: route default/help, revision 2\n"
+        );
+        assert!(
+            done.stderr.contains("`${NAME}` in it stays as it is"),
+            "{done:?}"
+        );
+    }
+    // In a file written by a user, this is a variable.
+    place.write(
+        "help.yaml",
+        "paths: [/help]\nplugins: [{ name: mock, config: { body: \"${HOME}\" } }]\n",
+    );
+    does(&place, &["put", "route", "help", "-f", "help.yaml"]);
+    let shown = json_of(&place, &["get", "route", "help"]);
+    assert_eq!(shown["plugins"][0]["config"]["body"], "/root");
+}

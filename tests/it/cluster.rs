@@ -1,0 +1,393 @@
+//! A cluster of three processes: changes on any node, the loss of the leader, and nodes that must not take part.
+
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+#[cfg(target_os = "linux")]
+mod faults;
+#[path = "../../dgate/src/cluster/simulation/history.rs"]
+mod history;
+#[cfg(target_os = "linux")]
+mod load;
+#[cfg(target_os = "linux")]
+mod namespaces;
+
+use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+const SECRET: &str = "a secret of the test cluster";
+
+/// A port below the range for port 0, so that no other test gets it while a node restarts.
+fn free_address() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    loop {
+        let port = 10_000 + (std::process::id() * 4 + NEXT.fetch_add(1, Relaxed)) % 20_000;
+        let address = format!("127.0.0.1:{port}");
+        if TcpListener::bind(&address).is_ok() {
+            return address;
+        }
+    }
+}
+
+fn node(id: u64, address: &str, more: Value) -> Process {
+    configured(Place::new(), id, address, more).serve(&[])
+}
+
+fn configured(place: Place, id: u64, address: &str, more: Value) -> Place {
+    let mut cluster = json!({"listen": address});
+    if more["tls"].is_null() {
+        cluster["secret"] = SECRET.into();
+    }
+    for (name, value) in more.as_object().unwrap() {
+        cluster[name] = value.clone();
+    }
+    let config = json!({"version": 1, "node": {"id": id}, "storage": {"path": "data"}, "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "cluster": cluster});
+    place.file("dgate.yaml", &config.to_string())
+}
+
+async fn ask(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
+    call(
+        process.admin_addr(),
+        method,
+        &format!("/api/v1/{path}"),
+        &[],
+        body,
+    )
+    .await
+}
+
+/// The ids of the nodes with this role, as a node reports them.
+async fn with_role(process: &Process, role: &str) -> Vec<u64> {
+    let status = ask(process, "GET", "cluster", None).await.json();
+    let nodes = status["nodes"].as_array().unwrap().iter();
+    nodes
+        .filter(|node| node["role"] == role)
+        .map(|node| node["id"].as_u64().unwrap())
+        .collect()
+}
+
+/// Repeats a request while an election is under way.
+async fn insist(process: &Process, method: &str, path: &str, body: Option<Value>) -> Reply {
+    let mut last = None;
+    poll_until(2 * DEADLINE, path, async || {
+        last.insert(ask(process, method, path, body.clone()).await)
+            .status
+            != 503
+    })
+    .await;
+    last.unwrap()
+}
+
+async fn change(process: &Process, path: &str, body: Value) {
+    let answer = insist(process, "PUT", path, Some(body)).await;
+    assert!(
+        [200, 201].contains(&answer.status),
+        "{path}: {}",
+        answer.text()
+    );
+}
+
+/// Repeats a change of the members until it is made.
+async fn members(process: &Process, change: &str, body: Value) {
+    poll_until(2 * DEADLINE, change, async || {
+        let answer = ask(
+            process,
+            "POST",
+            &format!("cluster/{change}"),
+            Some(body.clone()),
+        )
+        .await;
+        answer.status == 200 || answer.text().contains("already, at")
+    })
+    .await;
+}
+
+/// Adds node 2 as a learner, so that the first node leads throughout.
+async fn learner(first: &Process, address: &str) -> Process {
+    let second = node(2, address, json!({}));
+    members(first, "add", json!({"id": 2, "address": address})).await;
+    poll_until(DEADLINE, "the state", async || {
+        ask(&second, "GET", "namespace?consistent=true", None)
+            .await
+            .status
+            == 200
+    })
+    .await;
+    second
+}
+
+#[tokio::test]
+async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
+    let addresses = [free_address(), free_address(), free_address()];
+    let first = node(1, &addresses[0], json!({"bootstrap": true}));
+    // It has a state before the others join.
+    change(&first, "secret/default/word", json!({"data": "hush"})).await;
+    let seeds = || json!({"seeds": [addresses[0]]});
+    let second = node(2, &addresses[1], seeds());
+    let third = node(3, &addresses[2], seeds());
+    poll_until(DEADLINE, "three voters", async || {
+        with_role(&third, "follower").await.len() == 2
+            && with_role(&third, "leader").await.len() == 1
+    })
+    .await;
+
+    // A change on a follower is in effect there at once, and soon on the others.
+    let plugins = json!([{"name": "mock", "config": {"body": "${secret:word}"}}]);
+    change(
+        &third,
+        "route/default/all",
+        json!({"paths": ["/**"], "plugins": plugins}),
+    )
+    .await;
+    assert_eq!(get(third.addr(), "/").await.text(), "hush");
+    for process in [&first, &second] {
+        poll_until(DEADLINE, "the route", async || {
+            get(process.addr(), "/").await.text() == "hush"
+        })
+        .await;
+    }
+    let invalid = json!({"paths": ["/"], "service": "ghost"});
+    let refused = insist(&third, "PUT", "route/default/bad", Some(invalid)).await;
+    assert_eq!(refused.status, 422, "{}", refused.text());
+    assert_eq!(refused.json()["errors"][0]["pointer"], "/service");
+
+    let mut leader = None;
+    poll_until(DEADLINE, "a leader", async || {
+        leader = with_role(&second, "leader").await.pop();
+        leader.is_some()
+    })
+    .await;
+    let mut nodes = vec![(1, first), (2, second), (3, third)];
+    let at = nodes
+        .iter()
+        .position(|(id, _)| Some(*id) == leader)
+        .unwrap();
+    let (_, gone) = nodes.remove(at);
+    let place = gone.kill();
+    change(&nodes[0].1, "namespace/after", json!({"tags": ["x"]})).await;
+    // A read with `consistent` sees it on the other node.
+    let path = "namespace/after?consistent=true";
+    assert_eq!(insist(&nodes[1].1, "GET", path, None).await.status, 200);
+
+    // The old leader follows, with all that it has missed.
+    let back = place.serve(&[]);
+    poll_until(DEADLINE, "the missed change", async || {
+        ask(&back, "GET", "namespace/after", None).await.status == 200
+    })
+    .await;
+
+    // Without a majority, traffic goes on and changes are refused.
+    drop(nodes);
+    poll_until(DEADLINE, "no quorum", async || {
+        let answer = ask(&back, "PUT", "namespace/late", Some(json!({}))).await;
+        answer.status == 503
+            && answer.json()["code"] == "no_quorum"
+            && answer.header("retry-after").is_some()
+    })
+    .await;
+    assert_eq!(get(back.addr(), "/").await.text(), "hush");
+}
+
+#[tokio::test]
+async fn a_node_with_another_secret_or_a_known_id_cannot_join() {
+    let addresses = [free_address(), free_address(), free_address()];
+    let first = node(1, &addresses[0], json!({"bootstrap": true}));
+    change(&first, "namespace/n", json!({})).await;
+    let stranger = node(
+        2,
+        &addresses[1],
+        json!({"seeds": [addresses[0]], "secret": "another secret of a test"}),
+    );
+    let twin = node(1, &addresses[2], json!({"seeds": [addresses[0]]}));
+    stranger.wait_for_line("wrong cluster.secret");
+    twin.wait_for_line("node id 1 is in use by");
+    assert_eq!(with_role(&first, "leader").await, [1]);
+    assert_eq!(
+        ask(&first, "GET", "cluster", None).await.json()["nodes"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    let ready = call(twin.admin_addr(), "GET", "/readyz", &[], None).await;
+    assert_eq!(ready.status, 503, "{}", ready.text());
+}
+
+#[tokio::test]
+async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let source = |text: &str| format!("export function requestHandler() {{ return '{text}'; }}");
+    change(&first, "module/default/m", json!({"source": source("old")})).await;
+    let keys = json!([{"key": "the-first-key-of-alice"}, {"key": "the-second-key-of-alice"}]);
+    change(
+        &first,
+        "consumer/default/alice",
+        json!({"credentials": keys}),
+    )
+    .await;
+    let path = "consumer/default/alice/credential";
+    let listed = ask(&first, "GET", path, None).await.json();
+    let revoked = format!("{path}/{}", listed["items"][0]["id"].as_str().unwrap());
+    insist(&first, "DELETE", &revoked, None).await;
+    insist(&first, "DELETE", "consumer/default/alice", None).await;
+    change(&first, "module/default/m", json!({"source": source("new")})).await;
+    // After a restart, the snapshot contains all of this.
+    let first = first.kill().serve(&[]);
+    let second = learner(&first, &free_address()).await;
+
+    let history = ask(&first, "GET", "revision", None).await.json();
+    assert_eq!(ask(&second, "GET", "revision", None).await.json(), history);
+    let summary = json!({"role": "learner", "applied_revision": 5, "lag": 0, "state_hash": history["items"][0]["state_hash"]});
+    assert_eq!(
+        call(second.admin_addr(), "GET", "/readyz", &[], None)
+            .await
+            .json()["cluster"],
+        summary
+    );
+    let metrics = call(second.admin_addr(), "GET", "/metrics", &[], None).await;
+    for line in [
+        "dgate_cluster_role{role=\"learner\"} 1",
+        "dgate_cluster_applied_revision 5",
+    ] {
+        assert!(metrics.text().contains(line), "{line}");
+    }
+
+    let back = insist(&second, "POST", "rollback", Some(json!({"to": 2}))).await;
+    assert_eq!(back.status, 200, "{}", back.text());
+    assert_eq!(
+        ask(&second, "GET", "module/default/m", None).await.json()["source"],
+        source("old")
+    );
+    let restored = ask(&second, "GET", path, None).await.json();
+    assert_eq!(restored["items"].as_array().unwrap().len(), 1);
+    assert_eq!(restored["items"][0]["id"], listed["items"][1]["id"]);
+}
+
+#[tokio::test]
+async fn a_storage_can_move_but_no_other_storage_takes_its_place() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let address = free_address();
+    let place = learner(&first, &address).await.kill();
+    for (id, more, message) in [
+        (2, json!({}), "node 2 has lost its storage"),
+        (3, json!({}), "this is node 3, not node 2"),
+        (2, json!({"bootstrap": true}), "different clusters"),
+    ] {
+        let other = node(id, &address, more);
+        first.wait_for_line(message);
+        change(&first, "namespace/later", json!({"tags": [id.to_string()]})).await;
+        assert_eq!(
+            ask(&other, "GET", "namespace/later", None).await.status,
+            404
+        );
+        other.kill();
+    }
+    let moved = configured(place, 2, &free_address(), json!({})).serve(&[]);
+    assert_eq!(
+        insist(&moved, "GET", "namespace/later?consistent=true", None)
+            .await
+            .status,
+        200
+    );
+}
+
+#[tokio::test]
+async fn a_removed_leader_says_so_and_keeps_its_state() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    change(&first, "namespace/kept", json!({})).await;
+    let refused = insist(&first, "POST", "cluster/remove", Some(json!({"id": 1}))).await;
+    assert!(
+        refused.text().contains("the only voter"),
+        "{}",
+        refused.text()
+    );
+    let second = learner(&first, &free_address()).await;
+    members(&first, "promote", json!({"id": 2})).await;
+    members(&second, "remove", json!({"id": 1})).await;
+    first.wait_for_line("this node was removed from the cluster");
+    assert_eq!(ask(&first, "GET", "namespace/kept", None).await.status, 200);
+    let late = ask(&first, "PUT", "namespace/late", Some(json!({}))).await;
+    assert_eq!(late.json()["code"], "no_quorum");
+    assert!(late.text().contains("was removed"), "{}", late.text());
+    change(&second, "namespace/after", json!({})).await;
+}
+
+#[tokio::test]
+async fn changes_from_outside_the_cluster_are_neither_replaced_nor_mixed_in() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let address = free_address();
+    let member = learner(&first, &address).await.kill();
+    let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
+    for (place, message) in [
+        (Place::new(), "has its own data"),
+        (member, "ran without `cluster`"),
+    ] {
+        let alone = place.file("dgate.yaml", &config.to_string()).serve(&[]);
+        change(&alone, "namespace/own", json!({})).await;
+        let done = configured(alone.kill(), 2, &address, json!({})).run(&["serve"]);
+        assert!(done.stderr.contains(message), "{done:?}");
+    }
+}
+
+#[tokio::test]
+async fn nodes_share_a_rate_limit_for_each_key() {
+    // With these times, no node counts alone because the machine is busy.
+    let times = json!(["20s", "30s"]);
+    let first = node(
+        1,
+        &free_address(),
+        json!({"bootstrap": true, "election_timeout": times}),
+    );
+    let address = free_address();
+    let second = node(2, &address, json!({"election_timeout": times}));
+    members(&first, "add", json!({"id": 2, "address": address})).await;
+    let limit = json!({"limit": 40, "window": "24h", "by": "header:x-key", "scope": "cluster"});
+    let plugins = json!([{"name": "rate-limit", "config": limit}, {"name": "mock", "config": {"body": "ok"}}]);
+    change(
+        &second,
+        "route/default/all",
+        json!({"paths": ["/**"], "plugins": plugins}),
+    )
+    .await;
+    for (key, nodes) in [("a", [&first, &second]), ("b", [&second, &second])] {
+        let mut passed = 0;
+        for node in nodes.repeat(30) {
+            let reply = call(node.addr(), "GET", "/", &[("x-key", key)], None).await;
+            assert!(reply.status == 200 || reply.header("retry-after").is_some());
+            passed += u32::from(reply.status == 200);
+        }
+        assert_eq!(passed, 40, "key {key}");
+    }
+}
+
+#[test]
+fn certificates_are_created_without_openssl() {
+    let place = Place::new();
+    for args in [
+        &["init", "certs"][..],
+        &["node", "certs", "127.0.0.1", "node-1.test"],
+    ] {
+        let args: Vec<&str> = ["cluster", "cert"].iter().chain(args).copied().collect();
+        let done = place.run(&args);
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    // Nothing is replaced that other nodes rely on.
+    let again = place.run(&["cluster", "cert", "init", "certs"]);
+    assert_eq!(again.code, Some(1), "{again:?}");
+    let config = "version: 1\nstorage: {}\ncluster:\n  listen: 0.0.0.0:9090\n  advertise: 127.0.0.1:9090\n  tls: \
+                  {ca_cert_file: certs/ca.pem, cert_file: certs/node-127.0.0.1.pem, key_file: certs/node-127.0.0.1.key}\n";
+    place.write("dgate.yaml", config);
+    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
+    place.write("dgate.yaml", "version: 1\nstorage: {}\ncluster: {listen: '0.0.0.0:9090', advertise: 'a:1', secret: 'a secret of some length'}\n");
+    let refused = place.run(&["check", "dgate.yaml"]);
+    assert_eq!(refused.code, Some(78), "{refused:?}");
+    assert!(
+        refused.stderr.contains("cluster.tls") || refused.stdout.contains("cluster.tls"),
+        "{refused:?}"
+    );
+}

@@ -1,0 +1,138 @@
+//! Real processes under load are killed, paused, partitioned and upgraded. `docs/cluster.md` lists the variables for
+//! long runs.
+
+use super::load::{Load, Node};
+use super::namespaces::{self, host};
+use super::{configured, free_address};
+use dgate_tests::process::{PATIENCE, Place};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Node 1 creates the cluster, and the others join it. The times are long enough for a busy machine, unless
+/// `DGATE_DEFAULT_TIMES` is set.
+fn settings(id: usize, first: &str) -> Value {
+    let mut settings = match id {
+        1 => json!({"bootstrap": true}),
+        _ => json!({"seeds": [first]}),
+    };
+    if std::env::var_os("DGATE_DEFAULT_TIMES").is_none() {
+        settings["heartbeat"] = "400ms".into();
+        settings["election_timeout"] = json!(["1s", "2s"]);
+    }
+    settings
+}
+
+/// Repeats a fault of the leader as often as a variable says. `fault` returns the time without writes.
+fn repeat(load: &Load, variable: &str, fault: impl Fn(&Node, u32) -> Duration) {
+    let mut gaps = Vec::new();
+    for round in 0..std::env::var(variable).map_or(1, |count| count.parse::<u32>().unwrap()) {
+        let leader = load.leader();
+        gaps.push(fault(leader, round));
+        load.recover(leader);
+    }
+    gaps.sort();
+    if let Some(longest) = gaps.last() {
+        let (count, median) = (gaps.len(), gaps[gaps.len() / 2]);
+        println!(
+            "{variable}={count}: writes resume after {median:.2?} (median), {longest:.2?} (maximum)"
+        );
+    }
+}
+
+#[test]
+fn stays_linearizable_through_kills_pauses_and_partitions() {
+    let (switch, nodes) = match namespaces::create() {
+        Ok(created) => created,
+        Err(error) => {
+            eprintln!("skipped: network namespaces need root and iproute2: {error}");
+            return;
+        }
+    };
+    let certificates = Place::new();
+    assert_eq!(
+        certificates.run(&["cluster", "cert", "init", "certs"]).code,
+        Some(0)
+    );
+    let place = |id: usize| {
+        let own = host(id);
+        assert_eq!(
+            certificates
+                .run(&["cluster", "cert", "node", "certs", &own])
+                .code,
+            Some(0)
+        );
+        let file = |name: &str| certificates.path().join("certs").join(name);
+        let (cert, key) = (
+            file(&format!("node-{own}.pem")),
+            file(&format!("node-{own}.key")),
+        );
+        let mut more = settings(id, &format!("{}:9090", host(1)));
+        more["tls"] = json!({"ca_cert_file": file("ca.pem"), "cert_file": cert, "key_file": key});
+        configured(Place::new(), id as u64, &format!("{own}:9090"), more)
+    };
+    Load::run(nodes, place, |load| {
+        repeat(load, "DGATE_KILLS", |leader, _| {
+            let place = leader.detach().kill();
+            let gap = load.next_write();
+            leader.start(place);
+            gap
+        });
+        repeat(load, "DGATE_PAUSES", |leader, _| {
+            leader.paused(|| load.next_write())
+        });
+        repeat(load, "DGATE_PARTITIONS", |leader, round| {
+            let set = |state: &str| {
+                switch
+                    .ip(&format!("link set port{} {state}", leader.id))
+                    .unwrap()
+            };
+            // The packets disappear, or the node sees that its link is down.
+            set(if round.is_multiple_of(2) {
+                "nomaster"
+            } else {
+                "down"
+            });
+            let gap = load.next_write();
+            set("master bridge0 up");
+            gap
+        });
+        let processes: Vec<_> = load.nodes.iter().map(Node::detach).collect();
+        processes.iter().for_each(|process| process.signal("KILL"));
+        for (node, process) in load.nodes.iter().zip(processes) {
+            node.start(process.kill());
+        }
+        load.next_write();
+    });
+}
+
+/// Without `DGATE_PREVIOUS_BIN`, both releases are the same.
+#[test]
+fn a_rolling_upgrade_loses_no_request_and_no_write() {
+    let previous = std::env::var_os("DGATE_PREVIOUS_BIN").map(std::path::PathBuf::from);
+    let addresses = [free_address(), free_address(), free_address()];
+    let place = |id: usize| {
+        configured(
+            Place::new().release(previous.clone()),
+            id as u64,
+            &addresses[id - 1],
+            settings(id, &addresses[0]),
+        )
+    };
+    Load::run(Default::default(), place, |load| {
+        let leader = load.leader().id - 1;
+        for at in [leader + 2, leader, leader + 1] {
+            let node = &load.nodes[at % 3];
+            let mut process = node.detach();
+            process.signal("TERM");
+            assert_eq!(process.wait(PATIENCE), Some(0), "{}", process.output());
+            load.next_write();
+            node.start(process.kill().release(None));
+            load.recover(node);
+            // Each release leads the other one.
+            if previous.is_some() {
+                load.transfer_to(node);
+            }
+            load.nodes.iter().for_each(|node| load.recover(node));
+        }
+    });
+}

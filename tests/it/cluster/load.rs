@@ -1,0 +1,305 @@
+//! Three processes under load. Two clients on each node compete for one document, and one more sends traffic.
+
+use super::history::{self, Call, Outcome};
+use super::namespaces::Namespace;
+use dgate_tests::client::DEADLINE;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+const DOCUMENT: &str = "document/default/c/d";
+
+/// The pause of a client, which leaves CPU time for the nodes.
+const PAUSE: Duration = Duration::from_millis(25);
+
+pub(super) struct Node {
+    pub(super) id: usize,
+    namespace: Namespace,
+    process: Mutex<Option<Process>>,
+    /// Set while a load balancer would send requests to the node.
+    proxy: Mutex<Option<SocketAddr>>,
+}
+
+pub(super) struct Load {
+    pub(super) nodes: Vec<Node>,
+    started: Instant,
+    /// With the id of their node.
+    calls: Mutex<Vec<(usize, Call)>>,
+    values: AtomicU64,
+    requests: AtomicU64,
+    stopped: AtomicBool,
+}
+
+/// Returns the status and the body, or `None` if the connection fails.
+fn exchange(mut stream: TcpStream, line: &str, headers: &str, body: &str) -> Option<(u16, Value)> {
+    let length = body.len();
+    let request = format!(
+        "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+    );
+    stream.set_read_timeout(Some(DEADLINE)).ok()?;
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    Some((
+        head.get(9..12)?.parse().ok()?,
+        serde_json::from_str(body).ok()?,
+    ))
+}
+
+impl Node {
+    pub(super) fn start(&self, place: Place) {
+        let process = self.namespace.inside(|| place.serve(&[])).unwrap();
+        *self.proxy.lock().unwrap() = Some(process.addr());
+        *self.process.lock().unwrap() = Some(process);
+    }
+
+    /// Takes the process from the clients. Calls of the Admin API can still be under way.
+    pub(super) fn detach(&self) -> Process {
+        *self.proxy.lock().unwrap() = None;
+        self.process.lock().unwrap().take().unwrap()
+    }
+
+    /// Stops the process during `work`. Calls of the Admin API wait for it.
+    pub(super) fn paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        let signal = |name: &str| self.process.lock().unwrap().as_ref().unwrap().signal(name);
+        let proxy = self.proxy.lock().unwrap().take();
+        signal("STOP");
+        let result = work();
+        signal("CONT");
+        *self.proxy.lock().unwrap() = proxy;
+        result
+    }
+
+    /// Calls the Admin API from a thread in the namespace.
+    fn call(&self, method: &str, path: &str, headers: &str, body: &str) -> Option<(u16, Value)> {
+        let stream =
+            TcpStream::connect(self.process.lock().unwrap().as_ref()?.admin_addr()).ok()?;
+        exchange(stream, &format!("{method} /api/v1/{path}"), headers, body)
+    }
+
+    /// The body of a successful call.
+    fn ask(&self, method: &str, path: &str, body: &str) -> Option<Value> {
+        let (status, body) = self
+            .namespace
+            .inside(|| self.call(method, path, "", body))
+            .unwrap()?;
+        (status < 300).then_some(body)
+    }
+}
+
+/// Stops the clients, also after a panic.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+impl Load {
+    /// Starts the nodes, runs `faults` under load, and checks the history. `place` gets the id of a node.
+    pub(super) fn run(
+        namespaces: [Namespace; 3],
+        place: impl Fn(usize) -> Place,
+        faults: impl FnOnce(&Self),
+    ) {
+        let node = |(id, namespace)| Node {
+            id,
+            namespace,
+            process: Mutex::default(),
+            proxy: Mutex::default(),
+        };
+        let load = &Self {
+            nodes: (1..).zip(namespaces).map(node).collect(),
+            started: Instant::now(),
+            calls: Mutex::default(),
+            values: AtomicU64::new(1),
+            requests: AtomicU64::new(0),
+            stopped: AtomicBool::new(false),
+        };
+        let route = json!({"name": "all", "paths": ["/**"], "plugins": [{"name": "mock", "config": {"body": "{}"}}]});
+        let bundle = json!({"collections": [{"name": "c"}], "routes": [route]}).to_string();
+        for node in &load.nodes {
+            node.start(place(node.id));
+            load.until("the resources", || node.ask("POST", "apply", &bundle));
+        }
+        load.leader();
+        std::thread::scope(|scope| {
+            let _stop = Stop(&load.stopped);
+            for node in &load.nodes {
+                scope.spawn(move || load.repeat(node, Self::update));
+                scope.spawn(move || load.repeat(node, Self::update));
+                scope.spawn(move || load.repeat(node, Self::request));
+            }
+            load.next_write();
+            faults(load);
+        });
+        for node in &load.nodes {
+            load.until("the last read", || {
+                node.namespace.inside(|| load.read(node)).unwrap()
+            });
+        }
+        load.leader();
+        let calls: Vec<Call> = load
+            .calls
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|(_, call)| *call)
+            .collect();
+        let (written, requests) = (history::check(&calls).unwrap(), load.requests.load(Relaxed));
+        println!(
+            "{} linearizable calls, {written} writes acknowledged, 0 lost; {requests} requests, 0 failed",
+            calls.len()
+        );
+    }
+
+    fn until<T>(&self, what: &str, attempt: impl Fn() -> Option<T>) -> T {
+        let deadline = Instant::now() + 2 * DEADLINE;
+        while Instant::now() < deadline {
+            if let Some(result) = attempt() {
+                return result;
+            }
+            std::thread::sleep(PAUSE);
+        }
+        let log = |node: &Node| node.process.lock().unwrap().as_ref().map(Process::output);
+        let logs: Vec<String> = self.nodes.iter().filter_map(log).collect();
+        panic!("timeout: {what}\n{}", logs.join("\n\n"));
+    }
+
+    /// Waits until all nodes are voters with the same state hash, and returns the leader.
+    pub(super) fn leader(&self) -> &Node {
+        let id = self.until("three voters that agree", || {
+            let own = |node: &Node| {
+                let status = node.ask("GET", "cluster", "")?;
+                let all = status["nodes"].as_array().filter(|all| all.len() == 3)?;
+                let votes = all.iter().all(|other| other["role"] != "learner");
+                votes.then_some((
+                    status["leader"].as_u64()?,
+                    all[node.id - 1]["state_hash"].clone(),
+                ))
+            };
+            let views: Vec<_> = self.nodes.iter().map(own).collect::<Option<_>>()?;
+            views
+                .iter()
+                .all(|view| *view == views[0])
+                .then_some(views[0].0)
+        });
+        &self.nodes[id as usize - 1]
+    }
+
+    pub(super) fn transfer_to(&self, node: &Node) {
+        let body = json!({"id": node.id}).to_string();
+        self.until("the new leader", || {
+            node.ask("POST", "cluster/transfer-leader", &body)
+        });
+    }
+
+    /// Waits for a call that starts from now on, and returns the time until its end.
+    fn next(&self, what: &str, matches: impl Fn(usize, Outcome) -> bool) -> Duration {
+        let (from, now) = (self.calls.lock().unwrap().len(), self.started.elapsed());
+        self.until(what, || {
+            let calls = self.calls.lock().unwrap();
+            let found = calls[from..]
+                .iter()
+                .find(|(id, call)| call.start > now && matches(*id, call.outcome));
+            found.map(|(_, call)| call.end - now)
+        })
+    }
+
+    pub(super) fn next_write(&self) -> Duration {
+        self.next("a write", |_, outcome| outcome == Outcome::Written)
+    }
+
+    /// Waits until a node has caught up and takes writes.
+    pub(super) fn recover(&self, node: &Node) {
+        self.next("the return of a node", |id, outcome| {
+            id == node.id && matches!(outcome, Outcome::Written | Outcome::Conflict)
+        });
+    }
+
+    fn repeat(&self, node: &Node, step: fn(&Self, &Node)) {
+        node.namespace.enter().unwrap();
+        while !self.stopped.load(Relaxed) {
+            step(self, node);
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn request(&self, node: &Node) {
+        let proxy = node.proxy.lock().unwrap();
+        if let Some(address) = *proxy {
+            let answer = exchange(TcpStream::connect(address).unwrap(), "GET /", "", "");
+            assert_eq!(answer, Some((200, json!({}))), "node {}", node.id);
+            self.requests.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns the version of the document.
+    fn read(&self, node: &Node) -> Option<u64> {
+        let start = self.started.elapsed();
+        let (version, value) =
+            match node.call("GET", &format!("{DOCUMENT}?consistent=true"), "", "")? {
+                (200, body) => (
+                    body["version"].as_u64().unwrap(),
+                    body["data"].as_u64().unwrap(),
+                ),
+                (404, _) => (0, 0),
+                (503, _) => return None,
+                other => panic!("node {}: {other:?}", node.id),
+            };
+        let call = Call {
+            start,
+            end: self.started.elapsed(),
+            version,
+            value,
+            outcome: Outcome::Read,
+        };
+        self.calls.lock().unwrap().push((node.id, call));
+        Some(version)
+    }
+
+    /// Reads the document, and writes it twice. The second write can reach a node that has just lost its majority.
+    fn update(&self, node: &Node) {
+        if let Some(version) = self.read(node)
+            && self.write(node, version) == Outcome::Written
+        {
+            std::thread::sleep(PAUSE);
+            self.write(node, version + 1);
+        }
+    }
+
+    fn write(&self, node: &Node, version: u64) -> Outcome {
+        let (start, value) = (self.started.elapsed(), self.values.fetch_add(1, Relaxed));
+        let condition = match version {
+            0 => "If-None-Match: *\r\n".to_owned(),
+            _ => format!("If-Match: \"{version}\"\r\n"),
+        };
+        let outcome = match node.call(
+            "PUT",
+            DOCUMENT,
+            &condition,
+            &json!({"data": value}).to_string(),
+        ) {
+            Some((200 | 201, _)) => Outcome::Written,
+            Some((412, _)) => Outcome::Conflict,
+            Some((503, body)) if body["code"] == "no_quorum" => Outcome::Refused,
+            Some((503, _)) | None => Outcome::Unknown,
+            Some(other) => panic!("node {}: {other:?}", node.id),
+        };
+        let call = Call {
+            start,
+            end: self.started.elapsed(),
+            version,
+            value,
+            outcome,
+        };
+        self.calls.lock().unwrap().push((node.id, call));
+        outcome
+    }
+}

@@ -1,0 +1,76 @@
+//! Layers around each attempt at an upstream.
+
+use super::{around, request, send};
+use dgate::layer::RetryConfig;
+use dgate::upstream::Protocol;
+use dgate::{DGate, Request, Upstream};
+use dgate_tests::client::Conn;
+use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tower::util::MapRequestLayer;
+
+fn sign(mut req: Request) -> Request {
+    let signed = format!("{} {}", req.uri(), req.headers().contains_key("via"));
+    req.headers_mut()
+        .append("x-signed", signed.parse().unwrap());
+    *req.uri_mut() = format!("{}&signed", req.uri()).parse().unwrap();
+    req
+}
+
+#[tokio::test]
+async fn each_attempt_is_sent_as_the_layer_leaves_it() {
+    for protocol in [Protocol::Http1, Protocol::H2c] {
+        let busy = || {
+            TestUpstream::with(|_| async {
+                http::Response::builder().status(503).body("").unwrap()
+            })
+        };
+        let endpoints = [busy(), busy()];
+        let upstream = Upstream::builder()
+            .endpoint(endpoints[0].url() + "/base")
+            .endpoint(endpoints[1].url() + "/base")
+            .protocol(protocol)
+            .retry(RetryConfig::default().attempts(1))
+            .layer(MapRequestLayer::new(sign));
+        let mut req = request("PUT", "/x?y", "body");
+        req.headers_mut().insert("te", "trailers".parse().unwrap());
+        assert_eq!(
+            send(around(upstream.build().unwrap()), req).await.status(),
+            503
+        );
+        for endpoint in &endpoints {
+            let seen = endpoint.requests().remove(0);
+            let signed = format!("{}/base/x?y true", endpoint.url());
+            assert_eq!(seen.header("x-signed"), Some(&*signed));
+            assert_eq!(
+                seen.uri.path_and_query().unwrap().as_str(),
+                "/base/x?y&signed"
+            );
+            assert_eq!(seen.headers.get_all("via").iter().count(), 1);
+            assert_eq!(seen.header("te"), Some("trailers"));
+            assert_eq!(seen.body, "body");
+        }
+    }
+}
+
+#[tokio::test]
+async fn upgrades_pass_the_layers_of_a_configured_service() {
+    let upstream = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let bundle = proxy_to(format!("http://{}", upstream.local_addr().unwrap()));
+    let builder = DGate::builder().upstream_layer(MapRequestLayer::new(sign));
+    let gateway = TestGateway::serving(builder.loaded(loaded(bundle, json!({}))));
+    let upgrade = "Connection: upgrade\r\nUpgrade: chat\r\n\r\n";
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(format!("GET /?y HTTP/1.1\r\nHost: h\r\n{upgrade}"))
+        .await;
+    let mut stream = BufReader::new(upstream.accept().await.unwrap().0);
+    let mut line = String::new();
+    stream.read_line(&mut line).await.unwrap();
+    assert_eq!(line, "GET /?y&signed HTTP/1.1\r\n");
+    let switch = format!("HTTP/1.1 101 Switching Protocols\r\n{upgrade}hello");
+    stream.write_all(switch.as_bytes()).await.unwrap();
+    assert_eq!(conn.read_head().await.status, 101);
+    assert_eq!(conn.read_exact(5).await, b"hello");
+}

@@ -1,0 +1,161 @@
+//! Errors and panics between the gateway and the layers of others.
+
+use super::{around, end, fetch, request, send};
+use dgate::hook::ErrorHandlerLayer;
+use dgate::layer::{BodyLimitLayer, RetryConfig, RetryLayer};
+use dgate::{Body, BoxError, DGate, Error, ErrorKind, Exchange, Pipeline, Request, Response};
+use dgate_tests::upstream::{ClosedPort, TestUpstream};
+use http_body_util::{BodyExt, Limited};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tower::util::{MapRequestLayer, MapResponseLayer};
+use tower::{Layer, ServiceBuilder, ServiceExt, service_fn};
+
+fn stamp(mut res: Response) -> Response {
+    let status = res.status().as_u16();
+    res.headers_mut().insert("x-saw", status.into());
+    res
+}
+
+fn streamed() -> Body {
+    Body::from_stream(futures_util::stream::iter([Ok::<_, Infallible>("12345")]))
+}
+
+#[tokio::test]
+async fn panics_are_internal_errors() {
+    async fn later(_: Exchange) {
+        panic!("broken")
+    }
+    fn at_once(_: Exchange) -> std::future::Ready<()> {
+        panic!("broken")
+    }
+    for stack in [Pipeline::handler(later), Pipeline::handler(at_once)] {
+        let response = fetch(around(stack.clone()), "/").await;
+        assert_eq!(response.status(), 500);
+        assert!(response.body().contains("internal") && !response.body().contains("broken"));
+        let response = fetch(around(stack).layer(MapResponseLayer::new(stamp)), "/").await;
+        assert_eq!(response.headers()["x-saw"], "500");
+    }
+}
+
+#[tokio::test]
+async fn error_handlers_around_the_router_get_its_errors() {
+    let handler = ErrorHandlerLayer::from_fn(async |_: Exchange, error: Error| {
+        match error.detail().contains("/handled") {
+            true => Ok(Response::new(Body::from(error.code()))),
+            false => Err(error),
+        }
+    });
+    let builder = DGate::builder()
+        .layer(handler)
+        .layer(MapResponseLayer::new(stamp));
+    assert_eq!(fetch(builder.clone(), "/handled").await.body(), "no_route");
+    assert_eq!(fetch(builder, "/other").await.headers()["x-saw"], "404");
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_of_tower_keep_their_meaning() {
+    let never = Pipeline::handler(|_: Exchange| std::future::pending::<()>());
+    let builder = around(never).layer(MapResponseLayer::new(stamp));
+    let full = ServiceBuilder::new().load_shed().concurrency_limit(0);
+    assert_eq!(
+        fetch(builder.clone().layer(full), "/").await.headers()["x-saw"],
+        "503"
+    );
+    let timeout = ServiceBuilder::new().timeout(Duration::from_secs(1));
+    assert_eq!(
+        fetch(builder.layer(timeout), "/").await.headers()["x-saw"],
+        "504"
+    );
+}
+
+#[tokio::test]
+async fn body_limits_work_around_upstreams_and_routers() {
+    let upstream = TestUpstream::echo();
+    let limit = MapRequestLayer::new(|req: Request| req.map(|body| Limited::new(body, 4)));
+    let builder = DGate::builder().layer(limit).proxy("/", upstream.url());
+    for method in ["POST", "PUT"] {
+        assert_eq!(
+            send(builder.clone(), request(method, "/", streamed()))
+                .await
+                .status(),
+            413,
+            "{method}"
+        );
+    }
+    let app = BodyLimitLayer::new(4).layer(axum::Router::<()>::new());
+    assert_eq!(
+        send(around(app), request("POST", "/", "12345"))
+            .await
+            .status(),
+        413
+    );
+}
+
+#[tokio::test]
+async fn a_refused_connection_of_hyper_is_retried() {
+    let port = ClosedPort::new();
+    let client = Client::builder(TokioExecutor::new()).build_http::<Body>();
+    let stack = ServiceBuilder::new()
+        .layer(RetryLayer::new(RetryConfig::default()))
+        .concurrency_limit(1)
+        .service(client);
+    let req = request("POST", &format!("http://{}/", port.addr()), "a");
+    let error = Error::classify(stack.oneshot(req).await.unwrap_err());
+    assert_eq!(
+        (error.kind(), error.attempts()),
+        (ErrorKind::UpstreamConnect, 3)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_if_decides_on_unknown_errors() {
+    for (method, message, expected) in [
+        ("GET", "busy", 3),
+        ("GET", "broken", 1),
+        ("POST", "busy", 1),
+    ] {
+        let calls = Arc::new(AtomicU32::new(0));
+        let counted = calls.clone();
+        let failing = service_fn(move |_: Request| {
+            counted.fetch_add(1, SeqCst);
+            std::future::ready(Err::<Response, BoxError>(message.into()))
+        });
+        let config = RetryConfig::default().retry_if(|error| error.to_string() == "busy");
+        send(
+            around(failing).layer(RetryLayer::new(config)),
+            request(method, "/", ""),
+        )
+        .await;
+        assert_eq!(calls.load(SeqCst), expected, "{method} {message}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_is_complete_at_its_declared_length() {
+    for (length, left) in [("5", false), ("6", true)] {
+        let seen = Arc::new(OnceLock::new());
+        let kept = seen.clone();
+        let stack = Pipeline::handler(move |ctx: Exchange| {
+            kept.get_or_init(|| ctx.client_left());
+            std::future::ready(([("content-length", length)], streamed()))
+        });
+        let gateway = around(stack).build().await.unwrap();
+        let Ok(response) = gateway.oneshot(request("GET", "/", "")).await;
+        // Like a server, this does not poll for the end.
+        response.into_body().frame().await.unwrap().unwrap();
+        assert_eq!(*seen.get().unwrap().borrow(), left);
+    }
+}
+
+#[tokio::test]
+async fn clients_do_not_see_the_names_of_functions() {
+    let hook = dgate::hook::RequestModifierLayer::from_fn(async |_: Exchange, _: Request| {
+        Err("thrown".into())
+    });
+    let response = fetch(around(end().layer(hook)), "/").await;
+    assert!(response.body().contains("module_error") && !response.body().contains("::"));
+}

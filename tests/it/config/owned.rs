@@ -1,0 +1,324 @@
+//! Tests that the configuration file controls only what it has declared. Each edit also changes a tag of the namespace
+//! `mark`, which shows that the file was applied.
+
+use dgate_tests::client::{self, DEADLINE, Reply, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+
+/// A file with a service for each name, which has this tag.
+fn services(tags: &[(&str, &str)]) -> Value {
+    let service = |(name, tag): &(&str, &str)| json!({"name": name, "urls": ["http://127.0.0.1:9"], "tags": [tag]});
+    json!({"services": tags.iter().map(service).collect::<Vec<_>>()})
+}
+
+fn config(mut resources: Value, mark: u32) -> Value {
+    let mark = json!({"name": "mark", "tags": [format!("m{mark}")]});
+    match &mut resources["namespaces"] {
+        Value::Array(namespaces) => namespaces.push(mark),
+        none => *none = json!([mark]),
+    }
+    json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:0", "workers": 1},
+        "admin": {"listen": "127.0.0.1:0"}, "resources": resources})
+}
+
+struct Gateway {
+    process: Process,
+    marks: u32,
+}
+
+impl Gateway {
+    fn start(resources: Value) -> Self {
+        let process = Process::start(config(resources, 0));
+        Self { process, marks: 0 }
+    }
+
+    async fn reload(&mut self, resources: Value) {
+        self.marks += 1;
+        self.process.reload(config(resources, self.marks));
+        let mark = json!([format!("m{}", self.marks)]);
+        poll_until(DEADLINE, "the new file", async || {
+            self.ask("GET", "namespace/mark", None).await.json()["tags"] == mark
+        })
+        .await;
+    }
+
+    fn restart(self, resources: Value) -> Self {
+        let marks = self.marks + 1;
+        let place: Place = self.process.kill();
+        place.write("dgate.yaml", &config(resources, marks).to_string());
+        Self {
+            process: place.serve(&[]),
+            marks,
+        }
+    }
+
+    async fn ask(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
+        let path = format!("/api/v1/{path}");
+        call(self.process.admin_addr(), method, &path, &[], body).await
+    }
+
+    async fn put(&self, path: &str, body: Value) {
+        let answer = self.ask("PUT", path, Some(body)).await;
+        assert!(answer.status < 300, "{path}: {}", answer.text());
+    }
+
+    /// `name=tag` of all services.
+    async fn services(&self) -> String {
+        let list = self.ask("GET", "service", None).await.json();
+        let items = list["items"].as_array().unwrap().iter();
+        let shown = items.map(|s| {
+            format!(
+                "{}={}",
+                s["name"].as_str().unwrap(),
+                s["tags"][0].as_str().unwrap_or("-")
+            )
+        });
+        shown.collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn by_hand() -> Value {
+    json!({"urls": ["http://127.0.0.1:9"], "tags": ["hand"]})
+}
+
+#[tokio::test]
+async fn an_edit_changes_only_the_edited_resources() {
+    for restarts in [false, true] {
+        let mut gateway = Gateway::start(services(&[
+            ("changed", "1"),
+            ("same", "1"),
+            ("dropped", "1"),
+            ("gone", "1"),
+        ]));
+        for name in ["same", "dropped", "theirs"] {
+            gateway
+                .put(&format!("service/default/{name}"), by_hand())
+                .await;
+        }
+        assert_eq!(
+            gateway
+                .ask("DELETE", "service/default/gone", None)
+                .await
+                .status,
+            204
+        );
+        let next = services(&[("changed", "2"), ("same", "1"), ("new", "1"), ("gone", "1")]);
+        if restarts {
+            gateway = gateway.restart(next);
+        } else {
+            gateway.reload(next).await;
+        }
+        assert_eq!(
+            gateway.services().await,
+            "changed=2 new=1 same=hand theirs=hand",
+            "restarts: {restarts}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rotated_key_survives_edits_of_other_fields() {
+    let file = |keys: &[&str], groups: &[&str]| {
+        let credentials: Vec<_> = keys.iter().map(|key| json!({"key": key})).collect();
+        json!({"consumers": [{"name": "ann", "credentials": credentials, "groups": groups}],
+            "secrets": [{"name": "s", "data": "first"}],
+            "routes": [{"name": "r", "paths": ["/**"], "plugins": [{"name": "key-auth"}, {"name": "mock", "config": {"body": "${secret:s}"}}]}]})
+    };
+    let mut gateway = Gateway::start(file(&["old-key-of-ann"], &[]));
+    let rotated = json!({"credentials": [{"key": "new-key-of-ann"}]});
+    assert_eq!(
+        gateway
+            .ask("PATCH", "consumer/default/ann", Some(rotated))
+            .await
+            .status,
+        200
+    );
+    gateway
+        .put("secret/default/s", json!({"data": "second"}))
+        .await;
+    gateway.reload(file(&["old-key-of-ann"], &["gold"])).await;
+    let ask = async |gateway: &Gateway, key: &str| {
+        let request =
+            format!("GET / HTTP/1.1\r\nHost: h\r\napikey: {key}\r\nConnection: close\r\n\r\n");
+        let answer = client::ask(gateway.process.addr(), request).await;
+        (answer.status, answer.text())
+    };
+    assert_eq!(ask(&gateway, "old-key-of-ann").await.0, 401);
+    assert_eq!(
+        ask(&gateway, "new-key-of-ann").await,
+        (200, "second".to_owned())
+    );
+    let ann = gateway
+        .ask("GET", "consumer/default/ann", None)
+        .await
+        .json();
+    assert_eq!(ann["groups"], json!(["gold"]));
+    // Groups that were set over the Admin API are kept when the file changes the key.
+    let groups = json!({"groups": ["silver"]});
+    assert_eq!(
+        gateway
+            .ask("PATCH", "consumer/default/ann", Some(groups))
+            .await
+            .status,
+        200
+    );
+    gateway.reload(file(&["third-key-of-ann"], &["gold"])).await;
+    assert_eq!(ask(&gateway, "third-key-of-ann").await.0, 200);
+    let ann = gateway
+        .ask("GET", "consumer/default/ann", None)
+        .await
+        .json();
+    assert_eq!(ann["groups"], json!(["silver"]));
+}
+
+#[tokio::test]
+async fn keeps_removed_resources_that_others_need() {
+    let modules = |names: &[&str]| {
+        let module = |name: &&str| json!({"name": name, "source": "export const one = 1;"});
+        names.iter().map(module).collect::<Vec<_>>()
+    };
+    let with = |tag: &str, more: Value| {
+        let mut file = services(&[("a", tag)]);
+        for (kind, items) in more.as_object().unwrap() {
+            file[kind] = items.clone();
+        }
+        file
+    };
+    let mut first = with(
+        "1",
+        json!({"namespaces": [{"name": "shop"}], "modules": modules(&["lib", "free"])}),
+    );
+    first["services"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "orders", "urls": []}));
+    let mut gateway = Gateway::start(first);
+    gateway
+        .put(
+            "route/default/theirs",
+            json!({"paths": ["/x"], "service": "orders"}),
+        )
+        .await;
+    gateway.put("service/shop/theirs", by_hand()).await;
+    let importing =
+        json!({"source": "import { one } from './lib';\nexport const requestHandler = () => one;"});
+    gateway.put("module/default/importing", importing).await;
+    gateway.reload(with("2", json!({}))).await;
+    assert_eq!(gateway.services().await, "a=2 orders=- theirs=hand");
+    for (path, status) in [
+        ("module/default/lib", 200),
+        ("module/default/free", 404),
+        ("namespace/shop", 200),
+    ] {
+        assert_eq!(
+            gateway.ask("GET", path, None).await.status,
+            status,
+            "{path}"
+        );
+    }
+    for (name, by) in [
+        ("orders", "route `default/theirs`"),
+        ("lib", "module `default/importing`"),
+        ("shop", "service `shop/theirs`"),
+    ] {
+        let told = |line: &&str| {
+            line.contains("was not deleted") && line.contains(name) && line.contains(by)
+        };
+        assert!(
+            gateway.process.output().lines().any(|line| told(&line)),
+            "{name}: {}",
+            gateway.process.output()
+        );
+    }
+    // Later edits of the file do not affect these resources.
+    assert_eq!(
+        gateway
+            .ask("DELETE", "route/default/theirs", None)
+            .await
+            .status,
+        204
+    );
+    gateway.reload(with("3", json!({}))).await;
+    assert_eq!(gateway.services().await, "a=3 orders=- theirs=hand");
+}
+
+#[tokio::test]
+async fn restores_a_deleted_resource_that_the_file_needs() {
+    let mut gateway = Gateway::start(services(&[("a", "1"), ("b", "1")]));
+    for name in ["a", "b"] {
+        assert_eq!(
+            gateway
+                .ask("DELETE", &format!("service/default/{name}"), None)
+                .await
+                .status,
+            204
+        );
+    }
+    let mut file = services(&[("a", "1"), ("b", "1")]);
+    file["routes"] = json!([{"name": "r", "paths": ["/"], "service": "a"}]);
+    gateway.reload(file).await;
+    assert_eq!(gateway.services().await, "a=1");
+}
+
+#[tokio::test]
+async fn keeps_a_rollback_until_the_file_changes_the_same_resource() {
+    let mut gateway = Gateway::start(services(&[("a", "good"), ("b", "1")]));
+    let good = gateway.ask("GET", "service", None).await.json()["revision"].clone();
+    gateway.reload(services(&[("a", "bad"), ("b", "1")])).await;
+    let back = gateway
+        .ask("POST", "rollback", Some(json!({"to": good})))
+        .await;
+    assert_eq!(back.status, 200, "{}", back.text());
+    gateway.reload(services(&[("a", "bad"), ("b", "2")])).await;
+    assert_eq!(gateway.services().await, "a=good b=2");
+}
+
+#[tokio::test]
+async fn keeps_changes_to_documents_of_the_file() {
+    let with = |tag: &str| {
+        let mut file = services(&[("a", tag)]);
+        file["collections"] = json!([{"name": "visits"}]);
+        file["documents"] = json!([{"collection": "visits", "id": "hits", "data": 0}]);
+        file
+    };
+    let mut gateway = Gateway::start(with("1"));
+    gateway
+        .put("document/default/visits/hits", json!({"data": 7}))
+        .await;
+    for file in [with("2"), services(&[("a", "3")])] {
+        gateway.reload(file).await;
+        let hits = gateway
+            .ask("GET", "document/default/visits/hits", None)
+            .await
+            .json();
+        assert_eq!(hits["data"], 7);
+    }
+}
+
+#[tokio::test]
+async fn a_dry_run_shows_the_changes_of_a_reload() {
+    let mut gateway = Gateway::start(services(&[("a", "1"), ("b", "1"), ("c", "1")]));
+    for name in ["b", "theirs"] {
+        gateway
+            .put(&format!("service/default/{name}"), by_hand())
+            .await;
+    }
+    let next = services(&[("a", "2"), ("b", "1"), ("d", "1")]);
+    let shown = gateway
+        .ask("POST", "apply?dry_run=true&reload=true", Some(next.clone()))
+        .await;
+    let mut shown = shown.json()["changes"].as_array().unwrap().clone();
+    // Ignores `mark`, which the dry run did not contain.
+    shown.retain(|change| change["key"] != "mark");
+    gateway.reload(next).await;
+    let revision = gateway.ask("GET", "revision?limit=1", None).await.json();
+    let mut made = revision["items"][0]["changes"].as_array().unwrap().clone();
+    made.retain(|change| change["key"] != "mark");
+    assert_eq!(shown, made);
+    assert_eq!(made.len(), 3);
+    let refused = gateway
+        .ask("POST", "apply?reload=true", Some(json!({})))
+        .await;
+    assert_eq!(refused.status, 400, "{}", refused.text());
+}

@@ -1,0 +1,98 @@
+//! Tests of the namespace `default`, which every new gateway has.
+
+use super::{again, ask, stored, told};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::{TestGateway, call};
+use dgate_tests::process::Process;
+use serde_json::{Value, json};
+
+const DEFAULT: &str = "namespace/default";
+
+fn service() -> Option<Value> {
+    Some(json!({"urls": ["http://127.0.0.1:9"]}))
+}
+
+#[tokio::test]
+async fn namespace_default_exists_until_it_is_deleted() {
+    let process = Process::start(json!({"storage": {"path": "data"}}));
+    let admin = process.admin_addr();
+    let listed = ask(admin, "GET", "namespace", None, 200).await;
+    assert_eq!(
+        (&listed["revision"], &listed["items"][0]["name"]),
+        (&json!(0), &json!("default"))
+    );
+    // It may be created again as long as there are no changes.
+    let process = again(process.kill());
+    let admin = process.admin_addr();
+    ask(admin, "PUT", "service/default/s", service(), 201).await;
+    assert_eq!(
+        ask(admin, "GET", "revision/1", None, 200).await["change_count"],
+        1
+    );
+    let process = again(process.kill());
+    let admin = process.admin_addr();
+    assert_eq!(ask(admin, "GET", DEFAULT, None, 200).await["revision"], 1);
+    ask(
+        admin,
+        "DELETE",
+        &format!("{DEFAULT}?cascade=true"),
+        None,
+        204,
+    )
+    .await;
+    let process = again(process.kill());
+    let admin = process.admin_addr();
+    ask(admin, "GET", DEFAULT, None, 404).await;
+    ask(admin, "PUT", "service/default/s", service(), 422).await;
+    ask(admin, "PUT", DEFAULT, Some(json!({})), 201).await;
+    ask(admin, "PUT", "service/default/s", service(), 201).await;
+}
+
+#[tokio::test]
+async fn the_first_write_of_namespace_default_creates_it() {
+    let only_new = [("if-none-match", "*")];
+    let body = || Some(json!({"tags": ["mine"]}));
+    let gateway = TestGateway::start(json!({}));
+    let path = format!("/api/v1/{DEFAULT}");
+    let put = call(gateway.admin_addr(), "PUT", &path, &only_new, body()).await;
+    assert_eq!((put.status, put.header("etag")), (201, Some("\"1\"")));
+    let put = call(gateway.admin_addr(), "PUT", &path, &only_new, body()).await;
+    assert_eq!(put.status, 412);
+
+    let gateway = TestGateway::start(json!({}));
+    let patched = gateway.admin("PATCH", &path, body()).await;
+    assert_eq!(
+        (patched.status, &patched.json()["tags"]),
+        (200, &json!(["mine"]))
+    );
+    let bundle = json!({"namespaces": [{"name": "default"}]});
+    let gateway = TestGateway::start(json!({}));
+    let applied = gateway.admin("POST", "/api/v1/apply", Some(bundle)).await;
+    let created = json!({"revision": 1, "changes": [{"op": "create", "kind": "namespace", "key": "default"}]});
+    assert_eq!(applied.json(), created);
+}
+
+#[tokio::test]
+async fn removing_namespace_default_from_the_file_empties_it() {
+    let plugin = json!([{"name": "mock", "config": {"body": "closed"}}]);
+    let service = |name: &str| json!([{"name": name, "urls": ["http://127.0.0.1:9"]}]);
+    let namespace = json!([{"name": "default", "plugins": plugin}]);
+    let process = stored(json!({"namespaces": namespace, "services": service("old")}));
+    let admin = process.admin_addr();
+    assert_eq!(
+        ask(admin, "GET", DEFAULT, None, 200).await["plugins"],
+        plugin
+    );
+    // The file may still use the namespace.
+    let next = json!({"storage": {"path": "data"}, "resources": {"services": service("new")}});
+    process.reload(next);
+    poll_until(DEADLINE, "the new service", async || {
+        told(admin, "GET", "service/default/new", None).await.status == 200
+    })
+    .await;
+    assert_eq!(
+        ask(admin, "GET", DEFAULT, None, 200).await.get("plugins"),
+        None
+    );
+    ask(admin, "GET", "service/default/old", None, 404).await;
+}

@@ -1,0 +1,112 @@
+//! Tests that storage of format 1 is migrated completely. `tests/data/format-1.tar.gz` was written by commit `1309d5d`.
+//! The namespace `declared` is from the configuration file, the namespace `shop` from the Admin API. A key in the file
+//! was rotated over the Admin API.
+
+use super::ask;
+use dgate_tests::client;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+use std::hash::{BuildHasher, RandomState};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The configuration file with which the storage was written.
+fn declared() -> Value {
+    json!({
+        "namespaces": [{"name": "declared"}],
+        "modules": [{"namespace": "declared", "name": "greet",
+            "source": "export const requestHandler = () => \"from the file\";\n"}],
+        "routes": [{"namespace": "declared", "name": "greet", "paths": ["/greet"], "modules": ["greet"]}],
+        "consumers": [{"namespace": "declared", "name": "ann", "credentials": [{"key": "key-of-ann-in-the-file"}]}],
+        "domains": [{"namespace": "declared", "name": "declared", "patterns": ["declared.test"]}],
+    })
+}
+
+fn place(resources: &Value) -> Place {
+    let place = Place::new();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/data/format-1.tar.gz");
+    let tar = Command::new("tar")
+        .args(["-xzf", archive, "-C"])
+        .arg(place.path())
+        .status();
+    assert!(tar.unwrap().success());
+    let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "resources": resources});
+    place.write("dgate.yaml", &config.to_string());
+    place
+}
+
+/// Everything that must survive an upgrade: resources, documents, history, secrets and credentials.
+async fn whole(process: &Process) -> Value {
+    let admin = process.admin_addr();
+    let who = "GET /who HTTP/1.1\r\nHost: shop.test\r\napikey: key-of-ann-0123456789\r\nConnection: close\r\n\r\n";
+    json!({
+        "export": ask(admin, "GET", "export", None, 200).await,
+        "revisions": ask(admin, "GET", "revision?limit=1000", None, 200).await["items"],
+        "early": ask(admin, "GET", "revision/7", None, 200).await,
+        "who": client::ask(process.addr(), who).await.json(),
+    })
+}
+
+#[tokio::test]
+async fn migrates_format_1_completely() {
+    let process = place(&declared()).serve(&[]);
+    let found = whole(&process).await;
+    assert_eq!(
+        found["who"],
+        json!({"secret": "the secret of the shop", "title": "Karte 🙂"})
+    );
+    assert_eq!(found["revisions"].as_array().unwrap().len(), 16);
+    let source = found["early"]["changes"][0]["after"]["source"]
+        .as_str()
+        .unwrap();
+    assert!(source.contains("dgate/secrets"), "{}", found["early"]);
+    // A change of the file neither restores a rotated key nor deletes anything.
+    let mut edited = declared();
+    edited["consumers"][0]["groups"] = json!(["gold"]);
+    edited["routes"] = json!([]);
+    let process = place(&edited).serve(&[]);
+    let after = whole(&process).await;
+    assert_eq!(after["export"]["routes"], found["export"]["routes"]);
+    assert_eq!(after["export"]["consumers"][0]["groups"], json!(["gold"]));
+    assert!(
+        process.output().contains("route `declared/greet`"),
+        "{}",
+        process.output()
+    );
+    // The second change is compared with the first one.
+    edited["modules"] = json!([]);
+    let place = process.kill();
+    let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}, "resources": edited});
+    place.write("dgate.yaml", &config.to_string());
+    let process = place.serve(&[]);
+    let admin = process.admin_addr();
+    // The route was kept, and needs this module.
+    ask(admin, "GET", "module/declared/greet", None, 200).await;
+    ask(admin, "GET", "route/declared/greet", None, 200).await;
+}
+
+#[tokio::test]
+async fn survives_a_kill_at_any_time_during_the_migration() {
+    let expected = whole(&place(&declared()).serve(&[])).await;
+    // One kill is at a random point in each tenth of the time that a start takes on this machine.
+    let begun = Instant::now();
+    drop(place(&declared()).serve(&[]));
+    let start = begun.elapsed();
+    for n in 0..12 {
+        let percent = n * 10 + (RandomState::new().hash_one(n) % 10) as u32;
+        let process = place(&declared()).begin(&[]);
+        std::thread::sleep(
+            start
+                .mul_f64(f64::from(percent) / 100.0)
+                .min(Duration::from_secs(5)),
+        );
+        let process = process.kill().serve(&[]);
+        assert_eq!(
+            whole(&process).await,
+            expected,
+            "killed at {percent} % of a start"
+        );
+    }
+}

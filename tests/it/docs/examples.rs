@@ -1,0 +1,192 @@
+//! Checks that the YAML examples in the manual are valid. Most of them show only a part of a file. [`complete`] adds
+//! missing parts, such as the service of a route.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use dgate::DGate;
+use dgate::config::{Environment, Format, Node, check, parse};
+use futures_util::FutureExt as _;
+use serde_json::{Value, json};
+
+use super::docs;
+
+/// The source for modules that are not part of an example.
+const MODULE: &str = "export function requestHandler() { return \"hello\" }";
+
+/// Examples for other programs, or with a plugin that readers have to write.
+const FOREIGN: [&str; 2] = ["scrape_configs:", "name: tenant"];
+
+#[test]
+fn yaml_examples_are_valid() {
+    let (mut checked, mut errors) = (0, String::new());
+    for page in pages() {
+        let text = fs::read_to_string(&page).unwrap();
+        for (line, example) in examples(&text) {
+            if FOREIGN.iter().any(|foreign| example.contains(foreign)) {
+                continue;
+            }
+            checked += 1;
+            if let Err(error) = build(&example) {
+                errors += &format!("{}:{line}: {error}\n", page.display());
+            }
+        }
+    }
+    assert!(errors.is_empty(), "\n{errors}");
+    assert!(checked > 30, "only {checked} examples were found");
+}
+
+fn pages() -> Vec<PathBuf> {
+    let plugins = docs().join("../plugins");
+    let folders = [docs(), docs().join("plugins"), plugins.join("js")];
+    let readmes = [plugins.clone(), plugins.join("js")].into_iter();
+    let readmes = readmes.flat_map(|folder| files(&folder).map(|path| path.join("README.md")));
+    let pages = folders.iter().flat_map(|folder| files(folder));
+    let mut all: Vec<_> = pages.chain(readmes).collect();
+    all.retain(|path| path.is_file() && path.extension().is_some_and(|ext| ext == "md"));
+    all.sort();
+    all
+}
+
+fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+}
+
+/// The YAML code blocks with their line numbers.
+fn examples(page: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    let mut lines = page.lines().enumerate();
+    while let Some((number, line)) = lines.next() {
+        let Some(indent) = line.strip_suffix("```yaml") else {
+            continue;
+        };
+        let block = lines
+            .by_ref()
+            .map(|(_, line)| line.strip_prefix(indent).unwrap_or(line))
+            .take_while(|line| *line != "```");
+        found.push((number + 1, block.collect::<Vec<_>>().join("\n")));
+    }
+    found
+}
+
+/// Builds a gateway without a runtime, so that it starts no health checks and no DNS lookups.
+fn build(example: &str) -> Result<(), String> {
+    let part = parse(example, Format::Yaml).map_err(|errors| format!("{errors:?}"))?;
+    let config = Node::from_json(&complete(part.to_json()));
+    let mut loaded = check(Path::new("example.yaml"), config, &variables(example))
+        .map_err(|error| error.to_string())?;
+    // Only the configuration is checked, and examples must not create files.
+    loaded.config.storage = None;
+    let built = DGate::builder().loaded(loaded).build().now_or_never();
+    let built = built.expect("the build does not wait");
+    built.map(drop).map_err(|error| error.to_string())
+}
+
+/// A value for each `${NAME}`.
+fn variables(example: &str) -> Environment {
+    let names = example.split("${").skip(1).filter_map(|rest| {
+        let name = &rest[..rest.find('}')?];
+        let is_name = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
+        name.chars().all(is_name).then_some(name)
+    });
+    Environment::from_iter(names.map(|name| {
+        let value = match name.ends_with("PUBLIC_KEY") {
+            true => rcgen::KeyPair::generate().unwrap().public_key_pem(),
+            false => format!("{name}-with-at-least-48-characters-for-keys-and-secrets"),
+        };
+        (name.to_owned(), value)
+    }))
+}
+
+/// Completes a part to a whole configuration.
+fn complete(part: Value) -> Value {
+    let mut config = if part.get("plugins").is_some() {
+        let route =
+            json!({"name": "r", "paths": ["/**"], "service": "s", "plugins": part["plugins"]});
+        json!({"resources": {"routes": [route]}})
+    } else if part.get("permissions").is_some() {
+        let module = json!({"name": "m", "permissions": part["permissions"], "source": MODULE});
+        json!({"resources": {"modules": [module]}})
+    } else if ["version", "proxy", "admin"]
+        .iter()
+        .any(|key| part.get(key).is_some())
+    {
+        part
+    } else {
+        json!({"resources": part})
+    };
+    config["version"] = json!(1);
+    // A cluster needs its certificates, and no file is read here.
+    let cluster = config
+        .as_object_mut()
+        .and_then(|config| config.remove("cluster"));
+    without_files(&mut config);
+    if let Some(cluster) = cluster {
+        config["cluster"] = cluster;
+    }
+    let Some(resources) = config.get_mut("resources").filter(|r| r.is_object()) else {
+        return config;
+    };
+    let list = |resources: &Value, kind: &str| -> Vec<Value> {
+        resources[kind].as_array().cloned().unwrap_or_default()
+    };
+    let mut wanted = vec![("consumers", json!({"name": "guest"}))];
+    for route in list(resources, "routes") {
+        let namespace = route.get("namespace").cloned().unwrap_or(json!("default"));
+        if let Some(name) = route.get("service") {
+            let urls = ["http://127.0.0.1:9"];
+            let service = json!({"namespace": namespace, "name": name, "urls": urls});
+            wanted.push(("services", service));
+        }
+        for name in list(&route, "modules") {
+            let module = json!({"namespace": namespace, "name": name, "source": MODULE});
+            wanted.push(("modules", module));
+        }
+    }
+    for document in list(resources, "documents") {
+        wanted.push(("collections", json!({"name": document["collection"]})));
+    }
+    for kind in [
+        "domains",
+        "services",
+        "modules",
+        "routes",
+        "collections",
+        "consumers",
+    ] {
+        for resource in list(resources, kind) {
+            if let Some(name) = resource.get("namespace") {
+                wanted.push(("namespaces", json!({"name": name})));
+            }
+        }
+    }
+    wanted.push(("namespaces", json!({"name": "default"})));
+    for (kind, resource) in wanted {
+        let mut all = list(resources, kind);
+        if all.iter().all(|known| known["name"] != resource["name"]) {
+            all.push(resource);
+            resources[kind] = all.into();
+        }
+    }
+    config
+}
+
+/// Removes references to files, because these do not exist.
+fn without_files(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            for name in ["cert_file", "key_file", "mtls"] {
+                fields.remove(name);
+            }
+            if fields.remove("source_file").is_some() {
+                fields.insert("source".to_owned(), json!(MODULE));
+            }
+            fields.values_mut().for_each(without_files);
+            fields.retain(|name, value| name != "tls" || *value != json!({}));
+        }
+        Value::Array(items) => items.iter_mut().for_each(without_files),
+        _ => {}
+    }
+}

@@ -1,0 +1,76 @@
+//! The time limits start again with each chunk of a stream.
+
+use bytes::Bytes;
+use dgate::exchange::{Client, Exchange};
+use dgate::hook::{Hooks, Interrupt};
+use dgate::js::JsModule;
+use dgate::resource::{Language, Module};
+use dgate::units::Duration as Time;
+use dgate::{Body, Error, ErrorKind, Request};
+use futures_util::StreamExt;
+use http_body_util::BodyExt;
+use std::time::Duration;
+
+/// Posts ten chunks, each after a pause in seconds, to a handler whose `wall` is 120 seconds.
+async fn post(handler: &str, pause: u64) -> Result<String, Error> {
+    let mut module = Module::new(
+        "default",
+        "m",
+        Language::JavaScript,
+        format!(
+            "import {{ sleep }} from 'dgate'; export const requestHandler = async (ctx) => {{ {handler} }};"
+        ),
+    );
+    module.limits.cpu = Some(Time::from_millis(200));
+    module.limits.wall = Some(Time::from_secs(120));
+    let chunks = futures_util::stream::iter(0..10).then(move |_| async move {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        Ok::<_, Error>(http_body::Frame::data(Bytes::from("x")))
+    });
+    let request = Request::new(Body::new(http_body_util::StreamBody::new(chunks)));
+    let module = JsModule::compile("m", &[module]).unwrap();
+    let response = match module
+        .request_handler(&Exchange::new(Client::default()), request)
+        .await
+    {
+        Ok(response) => response,
+        Err(Interrupt::Fail(error)) => return Err(Error::classify(error)),
+        Err(_) => panic!("a handler does not interrupt"),
+    };
+    let body = response
+        .into_body()
+        .collect()
+        .await
+        .map_err(|e| Error::classify(e.into()))?;
+    Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_apply_to_each_chunk() {
+    let work = "for (const t = Date.now(); Date.now() - t < 40; );";
+    for handler in [
+        format!(
+            "let all = ''; for await (const _ of ctx.request.body) {{ {work} all += 'x'; }} return all;"
+        ),
+        format!(
+            "return new Response(ctx.request.body.pipeThrough(new TransformStream({{ transform(x, c) {{ {work} c.enqueue(x); }} }})));"
+        ),
+    ] {
+        assert_eq!(post(&handler, 100).await.unwrap(), "x".repeat(10));
+        let error = post(&handler, 130).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ModuleLimit);
+    }
+    let own = "let n = 0; return new Response(new ReadableStream({ async pull(c) {
+        await sleep(100_000); c.enqueue(Uint8Array.of(120)); if (++n == 3) c.close(); } }));";
+    assert_eq!(post(own, 0).await.unwrap(), "xxx");
+    assert!(post("return ctx.request.text();", 100).await.is_err());
+}
+
+#[tokio::test]
+async fn reading_its_own_bodies_gives_a_module_no_more_time() {
+    let endless = "for (;;) for await (const _ of new Response('x').body);";
+    assert_eq!(
+        post(endless, 0).await.unwrap_err().kind(),
+        ErrorKind::ModuleLimit
+    );
+}

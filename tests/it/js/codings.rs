@@ -1,0 +1,181 @@
+//! Tests of compressed bodies. Modules read them decoded, and pass them on as they are.
+
+use super::messages::{gateway_of, send};
+use super::{bundle, gateway, problem};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+const TEXT: &str = r#"{"a":1}"#;
+const GZIP: &[u8] = &[
+    31, 139, 8, 0, 0, 0, 0, 0, 2, 3, 171, 86, 74, 84, 178, 50, 172, 5, 0, 175, 172, 27, 86, 7, 0,
+    0, 0,
+];
+
+/// [`TEXT`] in each coding.
+fn coded() -> Vec<(&'static str, Vec<u8>)> {
+    vec![
+        ("gzip", GZIP.to_vec()),
+        (
+            "deflate",
+            [&[120, 156], &GZIP[10..19], &[8, 42, 2, 9]].concat(),
+        ),
+        ("deflate", GZIP[10..19].to_vec()),
+        ("br", [&[11, 3, 128], TEXT.as_bytes(), &[3]].concat()),
+        (
+            "zstd",
+            [&[40, 181, 47, 253, 32, 7, 57, 0, 0], TEXT.as_bytes()].concat(),
+        ),
+        ("gzip, br", [&[11, 13, 128], GZIP, &[3]].concat()),
+    ]
+}
+
+/// Responds with the body of the request and its coding.
+fn mirror() -> TestUpstream {
+    TestUpstream::with(|req| async move {
+        let mut response = http::Response::builder();
+        if let Some(coding) = req.header("content-encoding") {
+            response = response.header("content-encoding", coding);
+        }
+        response.body(req.body.to_vec()).unwrap()
+    })
+}
+
+#[tokio::test]
+async fn changed_bodies_are_decoded() {
+    let upstream = mirror();
+    let hooks = [
+        (
+            "responseModifier",
+            "return new Response(await res.text(), res)",
+        ),
+        (
+            "responseModifier",
+            "const headers = Object.fromEntries(res.headers); return Response.json(await res.json(), { headers })",
+        ),
+        (
+            "responseModifier",
+            "return new Response(res.body.pipeThrough(new TransformStream()), res)",
+        ),
+        (
+            "requestModifier",
+            "return new Request(req, { body: await req.clone().bytes() })",
+        ),
+        (
+            "requestHandler",
+            "const r = await fetch(url, req); return new Response(await r.text(), r)",
+        ),
+        // The client does not accept the coding.
+        ("requestHandler", "return fetch(url, req)"),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for (coding, body) in coded() {
+        for (n, hook) in hooks.iter().enumerate() {
+            let headers = format!("Content-Encoding: {coding}\r\nAccept-Encoding: gzip;q=0\r\n");
+            let answer = send(&gateway, "POST", n, &headers, &body).await;
+            assert_eq!(answer.text(), TEXT, "{coding} {hook:?}");
+            assert_eq!(answer.header("content-encoding"), None, "{hook:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn unchanged_bodies_stay_compressed() {
+    let upstream = mirror();
+    let hooks = [
+        ("responseModifier", "await res.json()"),
+        (
+            "responseModifier",
+            "await res.json(); return new Response(res.body, res)",
+        ),
+        ("responseModifier", "return new Response(res.body)"),
+        (
+            "requestModifier",
+            "await req.json(); return new Request(req, { headers: {} })",
+        ),
+        (
+            "requestHandler",
+            "const r = await fetch(url, req); await r.clone().json(); return r",
+        ),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for (coding, body) in coded() {
+        for (n, hook) in hooks.iter().enumerate() {
+            let headers = format!("Content-Encoding: {coding}\r\nAccept-Encoding: {coding}\r\n");
+            let answer = send(&gateway, "POST", n, &headers, &body).await;
+            assert_eq!(answer.body, body, "{coding} {hook:?}");
+            assert_eq!(answer.header("content-encoding"), Some(coding), "{hook:?}");
+            assert!(answer.header("content-length").is_some(), "{hook:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn modules_can_send_their_own_compressed_bytes() {
+    let upstream = mirror();
+    let code = format!(
+        "res.headers.set('content-encoding', 'gzip'); return new Response(new Uint8Array({GZIP:?}), res)"
+    );
+    let gateway = gateway_of(&[("responseModifier", &code)], &upstream.url());
+    let answer = send(&gateway, "POST", 0, "Content-Encoding: gzip\r\n", GZIP).await;
+    assert_eq!(answer.header("content-encoding"), Some("gzip"));
+}
+
+#[tokio::test]
+async fn uploads_are_decoded_completely_or_rejected() {
+    let source = "export const requestHandler = (ctx) => ctx.request.text();";
+    let gateway = gateway(
+        &[(
+            "m0",
+            source,
+            json!({"limits": {"memory": "8MiB", "cpu": "5s"}}),
+        )],
+        None,
+    );
+    let gzip =
+        async |body: &[u8]| send(&gateway, "POST", 0, "Content-Encoding: X-Gzip\r\n", body).await;
+    assert_eq!(gzip(&GZIP.repeat(2)).await.text(), TEXT.repeat(2));
+    problem(&gzip(&GZIP[..20]).await, 400, "bad_request");
+    // Each frame is 128 KiB of zeros.
+    let bomb = [40, 181, 47, 253, 0, 56, 3, 0, 16, 0].repeat(200);
+    let answer = send(&gateway, "POST", 0, "Content-Encoding: zstd\r\n", &bomb).await;
+    problem(&answer, 413, "body_too_large");
+}
+
+/// 16 MiB of `a`, with a window of the same size.
+const LONG_BROTLI: &[u8] = &[
+    207, 255, 255, 127, 0, 32, 194, 226, 177, 128, 114, 239, 255, 13,
+];
+const BROTLI_HEADER: &str = "Content-Encoding: br\r\n";
+
+#[tokio::test]
+async fn brotli_with_a_large_window_is_rejected() {
+    let upstream = mirror();
+    let gateway = gateway_of(&[("requestHandler", "return req.text()")], &upstream.url());
+    // An empty stream with a window of 1 GiB, alone and after a valid stream.
+    for body in [&[0x11_u8, 0xde][..], &[6, 0x11, 0xde]] {
+        let answer = send(&gateway, "POST", 0, BROTLI_HEADER, body).await;
+        problem(&answer, 400, "bad_request");
+    }
+}
+
+#[tokio::test]
+async fn windows_of_decoders_share_the_memory_limit() {
+    let upstream = mirror();
+    let code = "const readers = Array.from({ length: 5 }, () => req.clone().body.getReader()), results = [];
+        for (const r of readers) results.push(await r.read().then(() => r.read()).then(() => 'ok', (e) => e.code));
+        return results.join()";
+    let gateway = gateway_of(&[("requestHandler", code)], &upstream.url());
+    let answer = send(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
+    assert_eq!(answer.text(), "ok,ok,ok,ok,overloaded");
+}
+
+#[tokio::test]
+async fn max_body_applies_to_a_decoded_stream() {
+    let source = "export async function requestHandler(ctx) { for await (const _ of ctx.request.body); return 'all'; }";
+    let mut bundle = bundle(&[("m0", source, json!({"limits": {"cpu": "10s"}}))], None);
+    bundle["routes"][0]["max_body"] = json!("1MiB");
+    let gateway = TestGateway::start(bundle);
+    let answer = send(&gateway, "POST", 0, BROTLI_HEADER, LONG_BROTLI).await;
+    problem(&answer, 413, "body_too_large");
+}

@@ -1,0 +1,127 @@
+//! Tests of long computations, of the language's globals, and of modules without hooks.
+
+use super::{bundle, gateway, problem};
+use dgate_tests::client::{Conn, get};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+#[tokio::test]
+async fn cpu_limit_holds_between_native_calls() {
+    // Each loop takes seconds, in fewer steps than the engine makes between two of its own checks.
+    for call in ["JSON.parse(text)", "text.indexOf('y')"] {
+        let source = format!(
+            "const text = JSON.stringify('x'.repeat(4 << 20));
+            export const requestHandler = () => {{ for (let i = 0; i < 2000; i++) {call}; return 'all'; }};"
+        );
+        let gateway = gateway(&[("m", &source, json!({}))], None);
+        problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
+    }
+}
+
+#[tokio::test]
+async fn long_computations_leave_the_worker_and_keep_their_globals() {
+    // Computes until another module has run on the only worker.
+    let long = "import * as cache from 'dgate/cache'; let n = 0;
+        export const requestHandler = async (ctx) => {
+            if (ctx.request.method === 'POST') await ctx.request.json();
+            if (ctx.query.has('work')) for (let i = 0; i < 3e6; i++);
+            if (ctx.query.has('spin')) { await cache.set('spins', true); while (await cache.get('spins')); }
+            return ++n;
+        };";
+    let other = "import * as cache from 'dgate/cache';
+        export const requestHandler = async (ctx) => {
+            if (ctx.query.has('stop')) await cache.delete('spins');
+            return (await cache.get('spins')) ?? false;
+        };";
+    let body = json!("x".repeat(1 << 20)).to_string();
+    for (first, method, body, disconnects) in [
+        ("", "POST", &*body, false),
+        ("work", "GET", "", false),
+        ("work", "GET", "", true),
+    ] {
+        let limits = json!({"limits": {"cpu": "30s"}});
+        let gateway = gateway(
+            &[("long", long, limits.clone()), ("other", other, limits)],
+            None,
+        );
+        let addr = gateway.addr();
+        assert_eq!(get(addr, &format!("/long/?{first}")).await.text(), "1");
+        let (mut busy, mut next) = (Conn::open(addr).await, Conn::open(addr).await);
+        let length = body.len();
+        busy.send(format!(
+            "{method} /long/?spin HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n{body}"
+        ))
+        .await;
+        let spins = async || get(addr, "/other/").await.text() == "true";
+        dgate_tests::client::poll_until(std::time::Duration::from_secs(30), "the loop", spins)
+            .await;
+        next.send("GET /long/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        let busy = (!disconnects).then_some(busy);
+        assert_eq!(get(addr, "/other/?stop").await.status, 200);
+        if let Some(mut busy) = busy {
+            assert_eq!(busy.read_response().await.text(), "2");
+        }
+        assert_eq!(next.read_response().await.text(), "3");
+    }
+}
+
+#[tokio::test]
+async fn has_the_globals_of_es2023() {
+    let source = "export const requestHandler = () => {
+        const words = new Int32Array(new SharedArrayBuffer(4)), registry = new FinalizationRegistry(() => {});
+        Atomics.add(words, 0, 2);
+        registry.register({}, 1, words);
+        try { Atomics.wait(words, 0, 2); } catch (error) {
+            return [words[0], error.name, registry.unregister(words), registry.unregister(words)];
+        }
+    };";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    assert_eq!(
+        get(gateway.addr(), "/m/").await.json(),
+        json!([2, "TypeError", true, false])
+    );
+}
+
+const MISSPELT: &str = "export default { requestModifer() {} };";
+
+#[tokio::test]
+async fn admin_api_rejects_a_module_without_hooks_on_a_route() {
+    let upstream = TestUpstream::echo();
+    let modules = [
+        ("old", MISSPELT, json!({})),
+        (
+            "good",
+            "export const requestModifier = () => {};",
+            json!({}),
+        ),
+    ];
+    let gateway = gateway(&modules, Some(&upstream.url()));
+    assert_eq!(get(gateway.addr(), "/old/").await.status, 200);
+    let route = json!({"name": "new", "paths": ["/new"], "service": "svc", "modules": ["old"]});
+    let module = |name| json!({"modules": [{"name": name, "source": "export const a = 1;"}]});
+    for (change, hint) in [
+        (
+            json!({"routes": [route]}),
+            "did you mean `requestModifier`?",
+        ),
+        (module("good"), "export one of `requestModifier`"),
+    ] {
+        let refused = gateway.admin("POST", "/api/v1/apply", Some(change)).await;
+        assert_eq!(refused.status, 422, "{}", refused.text());
+        assert!(refused.text().contains(hint), "{}", refused.text());
+    }
+    gateway.apply(module("library")).await;
+    let user = json!({"name": "user", "source": "import { a } from './library'; export const requestHandler = () => a;"});
+    let route = json!({"name": "both", "paths": ["/both"], "modules": ["user", "library"]});
+    let applied = gateway
+        .apply(json!({"modules": [user], "routes": [route]}))
+        .await;
+    assert!(applied.to_string().contains("exports no hook"), "{applied}");
+}
+
+#[test]
+fn a_file_with_a_module_without_hooks_gets_a_warning() {
+    let resources = bundle(&[("m", MISSPELT, json!({}))], Some("http://127.0.0.1:1"));
+    Process::start(json!({"resources": resources})).wait_for_line("exports no hook");
+}

@@ -1,0 +1,414 @@
+//! Tests of requests and responses that modules make from other ones.
+
+use super::{bundle, gateway, local, problem};
+use dgate_tests::client::{Conn, Reply, get, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+use serde_json::json;
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(30);
+
+/// A gateway with a module for each hook and its code, which can use `req`, `res` and the `url` of the upstream.
+pub(super) fn gateway_of(hooks: &[(&str, &str)], url: &str) -> TestGateway {
+    let mut fields = local();
+    fields["limits"] = json!({"cpu": "10s"});
+    let start = format!("const req = ctx.request, res = ctx.response, url = '{url}';");
+    let sources = hooks.iter().enumerate().map(|(n, (hook, code))| {
+        (
+            format!("m{n}"),
+            format!("export async function {hook}(ctx) {{ {start} {code} }}"),
+        )
+    });
+    let sources: Vec<_> = sources.collect();
+    let modules = sources
+        .iter()
+        .map(|(name, source)| (name.as_str(), source.as_str(), fields.clone()));
+    gateway(&modules.collect::<Vec<_>>(), Some(url))
+}
+
+async fn begin(gateway: &TestGateway, method: &str, module: usize, headers: &str) -> Conn {
+    let mut conn = Conn::open(gateway.addr()).await.within(WAIT);
+    conn.send(format!(
+        "{method} /m{module}/ HTTP/1.1\r\nHost: h\r\n{headers}\r\n"
+    ))
+    .await;
+    conn
+}
+
+pub(super) async fn send(
+    gateway: &TestGateway,
+    method: &str,
+    module: usize,
+    headers: &str,
+    body: &[u8],
+) -> Reply {
+    let headers = format!("{headers}Content-Length: {}\r\n", body.len());
+    let mut conn = begin(gateway, method, module, &headers).await;
+    conn.send(body).await;
+    conn.read_response_to(method).await
+}
+
+/// A page with validators.
+fn page() -> TestUpstream {
+    TestUpstream::with(|req| async move {
+        let response = http::Response::builder()
+            .header("etag", "\"v1\"")
+            .header("last-modified", "Tue, 01 Dec 2020 00:00:00 GMT");
+        match req.header("if-none-match") {
+            Some("\"v1\"") => response.status(304).body("").unwrap(),
+            _ => response.body("hello").unwrap(),
+        }
+    })
+}
+
+#[tokio::test]
+async fn read_bodies_are_passed_on_with_their_length() {
+    let upstream = TestUpstream::with(|req| async move { http::Response::new(req.body.to_vec()) });
+    let hooks = [
+        (
+            "requestModifier",
+            "await req.text(); return new Request(url, req)",
+        ),
+        (
+            "requestModifier",
+            "req.body; await req.text(); return new Request(req)",
+        ),
+        ("requestModifier", "await req.clone().text()"),
+        ("requestModifier", "return req.clone()"),
+        ("requestModifier", "await new Request(url, req).text()"),
+        ("requestModifier", "for await (const _ of req.body ?? []);"),
+        ("requestModifier", "await req.body?.getReader().read()"),
+        ("requestModifier", "await fetch(url, req)"),
+        (
+            "requestHandler",
+            "await req.text(); await fetch(url, req); return fetch(url, req)",
+        ),
+        (
+            "requestHandler",
+            "return (await Promise.all([fetch(url, req.clone()), fetch(url, req)]))[0]",
+        ),
+        (
+            "requestHandler",
+            "const r = new Request(url, { method: 'PUT', body: await req.text() }); await fetch(r); return fetch(r)",
+        ),
+        (
+            "responseModifier",
+            "await res.text(); return new Response(res.body, res)",
+        ),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for length in [0, 5, 300_000] {
+        let body: Vec<u8> = (b'a'..=b'z').cycle().take(length).collect();
+        let length = length.to_string();
+        for (n, hook) in hooks.iter().enumerate() {
+            let before = upstream.requests().len();
+            let answer = send(&gateway, "POST", n, "", &body).await;
+            assert!(answer.body == body, "{hook:?}: {}", answer.status);
+            assert_eq!(answer.header("content-length"), Some(&*length), "{hook:?}");
+            for seen in &upstream.requests()[before..] {
+                assert_eq!(seen.header("content-length"), Some(&*length), "{hook:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn lost_bodies_fail_without_naming_the_module() {
+    let upstream = page();
+    let hooks = [
+        (
+            "requestHandler",
+            "await fetch(url, req); return fetch(url, req)",
+        ),
+        (
+            "requestHandler",
+            "const r = await fetch(url, req); await r.text(); return new Response(r.body)",
+        ),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for n in 0..hooks.len() {
+        let answer = send(&gateway, "POST", n, "", b"hello").await;
+        problem(&answer, 500, "module_error");
+        assert_eq!(answer.json()["detail"], "A module failed");
+    }
+}
+
+#[tokio::test]
+async fn websockets_pass_new_requests_and_responses() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        if conn.read_head().await?.contains("upgrade: websocket") {
+            conn.write("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n").await?;
+            let data = conn.read_exact(4).await?;
+            conn.write(data).await?;
+        }
+        conn.close().await
+    });
+    let hooks = [
+        ("requestModifier", "return new Request(url, req)"),
+        ("requestModifier", "return req.clone()"),
+        (
+            "responseModifier",
+            "return new Response(res.body, { status: res.status, headers: res.headers })",
+        ),
+        (
+            "responseModifier",
+            "return new Response(await res.text() + '!', res)",
+        ),
+        (
+            "requestHandler",
+            "const r = await fetch(url, req); return new Response(r.body, r)",
+        ),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for (n, hook) in hooks.iter().enumerate() {
+        let mut conn = begin(
+            &gateway,
+            "GET",
+            n,
+            "Connection: Upgrade\r\nUpgrade: websocket\r\n",
+        )
+        .await;
+        let head = conn.read_head().await;
+        assert_eq!(
+            (head.status, head.header("upgrade")),
+            (101, Some("websocket")),
+            "{hook:?}"
+        );
+        conn.send(b"\x81\x02hi").await;
+        assert_eq!(conn.read_exact(4).await, b"\x81\x02hi");
+    }
+}
+
+#[tokio::test]
+async fn changed_pages_are_validated_by_their_new_body() {
+    let upstream = page();
+    let hooks = [
+        (
+            "responseModifier",
+            "return new Response(await res.text() + '1', res)",
+        ),
+        (
+            "responseModifier",
+            "return new Response(await res.text() + '2', res)",
+        ),
+        (
+            "requestHandler",
+            "const r = await fetch(url, req); return new Response(await r.text() + '3', r)",
+        ),
+        (
+            "responseModifier",
+            "await res.text(); return new Response(res.body, res)",
+        ),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    let reload = async |n, tag: &str| {
+        send(
+            &gateway,
+            "GET",
+            n,
+            &format!("If-None-Match: {tag}\r\n"),
+            b"",
+        )
+        .await
+    };
+    let mut tag = "\"none\"".to_owned();
+    for n in 0..3 {
+        let answer = reload(n, &tag).await;
+        assert_eq!(answer.text(), format!("hello{}", n + 1));
+        assert_eq!(answer.header("last-modified"), None);
+        tag = answer.header("etag").unwrap().to_owned();
+        assert_eq!(reload(n, &tag).await.status, 304);
+        assert_eq!(reload(n, "\"v1\"").await.status, 304);
+        send(&gateway, "PUT", n, &format!("If-Match: {tag}\r\n"), b"").await;
+        assert_eq!(
+            upstream.requests().last().unwrap().header("if-match"),
+            Some("\"v1\"")
+        );
+    }
+    assert_eq!(reload(3, &tag).await.header("etag"), Some("\"v1\""));
+}
+
+#[tokio::test]
+async fn responses_without_a_body_have_the_right_length_or_none() {
+    let upstream = page();
+    let cases = [
+        (
+            "HEAD",
+            Some("5"),
+            "responseModifier",
+            "return new Response(res.body, res)",
+        ),
+        (
+            "HEAD",
+            Some("5"),
+            "requestHandler",
+            "return fetch(url, req)",
+        ),
+        ("HEAD", Some("3"), "requestHandler", "return 'abc'"),
+        (
+            "HEAD",
+            None,
+            "responseModifier",
+            "return new Response(await res.text() + '!', res)",
+        ),
+        ("GET", None, "responseModifier", "res.status = 204"),
+        (
+            "GET",
+            None,
+            "responseModifier",
+            "return new Response('', { status: 304, headers: res.headers })",
+        ),
+    ];
+    let gateway = gateway_of(&cases.map(|case| (case.2, case.3)), &upstream.url());
+    for (n, (method, length, _, code)) in cases.into_iter().enumerate() {
+        let answer = send(&gateway, method, n, "", b"").await;
+        assert_eq!(answer.header("content-length"), length, "{code}");
+    }
+}
+
+#[tokio::test]
+async fn redirects_of_a_passed_request_reach_the_client() {
+    let upstream = RawUpstream::answering(
+        "HTTP/1.1 303 See Other\r\nLocation: /me\r\nSet-Cookie: a=1\r\nContent-Length: 0\r\n\r\n",
+    );
+    let gateway = gateway_of(
+        &[("requestHandler", "return fetch(new Request(url, req))")],
+        &upstream.url(),
+    );
+    let answer = send(&gateway, "POST", 0, "", b"").await;
+    assert_eq!(
+        (answer.status, answer.header("set-cookie")),
+        (303, Some("a=1"))
+    );
+}
+
+#[tokio::test]
+async fn headers_of_fetch_upstream_apply_to_one_attempt() {
+    let upstream =
+        TestUpstream::with(|_| async { http::Response::builder().status(502).body("").unwrap() });
+    let source = "export function fetchUpstream(ctx) { if (ctx.attempt !== 1) ctx.request.headers.append('x-key', `${ctx.attempt}`); }";
+    let mut bundle = bundle(&[("m", source, json!({}))], Some(&upstream.url()));
+    bundle["services"][0]["retry"] = json!({"attempts": 2});
+    let gateway = TestGateway::start(bundle);
+    get(gateway.addr(), "/m/").await;
+    let seen = upstream.requests();
+    let keys: Vec<_> = seen.iter().map(|request| request.header("x-key")).collect();
+    assert_eq!(keys, [Some("0"), None, Some("2")]);
+}
+
+#[tokio::test]
+async fn malformed_json_is_a_syntax_error() {
+    let gateway = gateway_of(
+        &[(
+            "requestHandler",
+            "return req.json().catch((error) => error.name)",
+        )],
+        &page().url(),
+    );
+    for body in [&b""[..], b"{", b"1\0", b"\xff", &[b'['; 100_000]] {
+        assert_eq!(
+            send(&gateway, "POST", 0, "", body).await.text(),
+            "SyntaxError"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_url_is_https_behind_a_proxy_that_says_wss() {
+    let source = "export const requestHandler = (ctx) => ctx.url.protocol;";
+    let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}});
+    let gateway = TestGateway::configured(bundle(&[("m0", source, json!({}))], None), config);
+    assert_eq!(
+        send(&gateway, "GET", 0, "X-Forwarded-Proto: wss\r\n", b"")
+            .await
+            .text(),
+        "https:"
+    );
+}
+
+#[tokio::test]
+async fn the_signal_aborts_when_the_client_disconnects() {
+    let upstream = page();
+    let listen = "const { signal } = new Request(url, req), gone = new Promise((done) => signal.onabort = done);
+        ctx.waitUntil(gone.then(() => fetch(`${url}/${signal.reason.name}`))); await fetch(`${url}/${signal.aborted}`);";
+    for rest in [
+        "await gone; return ''",
+        "return new Response(new ReadableStream())",
+    ] {
+        let gateway = gateway_of(
+            &[("requestHandler", &format!("{listen}{rest}"))],
+            &upstream.url(),
+        );
+        let last = |path: &str| {
+            upstream
+                .requests()
+                .last()
+                .is_some_and(|request| request.path() == path)
+        };
+        let conn = begin(&gateway, "GET", 0, "").await;
+        poll_until(WAIT, "the hook", async || last("/false")).await;
+        conn.reset();
+        poll_until(WAIT, "the abort", async || last("/AbortError")).await;
+    }
+}
+
+#[tokio::test]
+async fn the_signal_aborts_when_the_client_closes_its_sending_side() {
+    let code = "while (!req.signal.aborted) await new Promise((done) => setTimeout(done, 20)); return 'aborted'";
+    let gateway = gateway_of(&[("requestHandler", code)], &page().url());
+    let mut conn = begin(&gateway, "GET", 0, "").await;
+    conn.finish().await;
+    assert_eq!(conn.read_response().await.text(), "aborted");
+}
+
+#[tokio::test]
+async fn the_idle_timeout_of_the_route_ends_a_fetched_body() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\na")
+            .await?;
+        conn.hold().await
+    });
+    let source = format!(
+        "export const requestHandler = () => fetch('{}');",
+        upstream.url()
+    );
+    let mut bundle = bundle(&[("m0", &source, local())], None);
+    bundle["routes"][0]["timeouts"] = json!({"idle": "50ms"});
+    let gateway = TestGateway::start(bundle);
+    begin(&gateway, "GET", 0, "").await.read_to_close().await;
+}
+
+#[tokio::test]
+async fn unfinished_uploads_share_the_memory_limit() {
+    let source = "let code = 'none';
+        export async function requestHandler({ request }) {
+            if (request.method === 'GET') return code;
+            if (request.method === 'POST') return request.bytes().catch((error) => code = error.code);
+            let length = 0;
+            for await (const chunk of request.body) length += chunk.length;
+            return length;
+        }";
+    let gateway = gateway(
+        &[(
+            "m0",
+            source,
+            json!({"limits": {"memory": "8MiB", "cpu": "10s"}}),
+        )],
+        None,
+    );
+    // A stream can be larger than the limit.
+    let body = vec![0; 9_000_000];
+    assert_eq!(send(&gateway, "PUT", 0, "", &body).await.text(), "9000000");
+    let mut uploads = Vec::new();
+    for _ in 0..3 {
+        let mut conn = begin(&gateway, "POST", 0, "Content-Length: 3000001\r\n").await;
+        drop(conn.try_send(&body[..3_000_000]).await);
+        uploads.push(conn);
+    }
+    poll_until(WAIT, "a rejected upload", async || {
+        get(gateway.addr(), "/m0/").await.text() == "overloaded"
+    })
+    .await;
+}

@@ -1,0 +1,132 @@
+//! The Admin API of rollouts: defaults, actions, the revision at the end, and errors.
+
+use super::*;
+
+#[tokio::test]
+async fn starts_with_the_defaults_and_without_a_revision() {
+    let site = Site::new().await;
+    let before = site.revision().await;
+    let body = json!({"changes": responds(200, "next")});
+    let rollout = body_of(&site.admin("POST", "rollout", Some(body)).await, 201);
+    let wanted = json!({"namespace": "default", "status": "running", "step": 0, "share": "1%", "author": "admin",
+        "steps": ["1%", "10%", "50%"], "interval": "5m", "sticky": "client_ip", "on_failure": "rollback",
+        "guard": {"min_requests": 200, "error_ratio": "1%", "latency_p99": "20%", "module_limits": 0},
+        "changes": [{"op": "update", "kind": "route", "key": "default/all"}],
+        "base_revision": before, "revision": null, "reason": null});
+    assert_eq!(rollout, with(rollout.clone(), &wanted));
+    assert_eq!(site.revision().await, before);
+}
+
+#[tokio::test]
+async fn a_good_candidate_becomes_one_ordinary_revision() {
+    let site = Site::new().await;
+    let before = site.revision().await;
+    let id = site
+        .start(json!({"steps": ["50%", "100%"], "interval": "1s", "message": "new"}))
+        .await;
+    let done = site.drive(id).await;
+    assert_eq!(done["status"], "completed", "{done}");
+    assert_eq!(done["revision"], before + 1);
+    site.everybody_gets("/", "next").await;
+    assert_eq!(site.get("/", &[]).await.header("x-dgate-rollout"), None);
+    let revision = site.read(&format!("revision/{}", before + 1)).await;
+    assert_eq!(revision["rollout"], id);
+    assert_eq!(revision["message"], "new");
+    body_of(
+        &site
+            .admin("POST", "rollback", Some(json!({"to": before})))
+            .await,
+        200,
+    );
+    assert_eq!(site.versions("/").await, ["live"; USERS]);
+}
+
+#[tokio::test]
+async fn pause_keeps_the_share_and_abort_changes_nothing() {
+    let site = Site::new().await;
+    let before = site.revision().await;
+    let id = site.start(json!({})).await;
+    let versions = site.versions("/").await;
+    for (action, status) in [("pause", "paused"), ("resume", "running")] {
+        assert_eq!(site.act(id, action).await["status"], status);
+        assert_eq!(site.versions("/").await, versions);
+        assert_eq!(
+            body_of(&site.post(json!({})).await, 409)["code"],
+            "rollout_in_progress"
+        );
+    }
+    assert_eq!(site.act(id, "abort").await["status"], "aborted");
+    assert_eq!(site.versions("/").await, ["live"; USERS]);
+    assert_eq!(site.revision().await, before);
+    for action in ["pause", "resume", "promote", "abort"] {
+        let reply = site
+            .admin("POST", &format!("rollout/{id}/{action}"), None)
+            .await;
+        assert_eq!(body_of(&reply, 409)["code"], "rollout_ended");
+    }
+}
+
+#[tokio::test]
+async fn lists_the_newest_first_in_pages() {
+    let site = Site::new().await;
+    let first = site.start(json!({})).await;
+    site.act(first, "abort").await;
+    let second = site.start(json!({})).await;
+    let page = site.read("rollout?limit=1").await;
+    assert_eq!(page["items"][0]["id"], second);
+    let cursor = page["next"].as_str().unwrap();
+    let page = site.read(&format!("rollout?limit=1&cursor={cursor}")).await;
+    assert_eq!(page["items"][0]["id"], first);
+    assert_eq!(page["next"], Value::Null);
+    body_of(&site.admin("GET", "rollout/999", None).await, 404);
+    body_of(&site.admin("POST", "rollout/999/abort", None).await, 404);
+}
+
+#[tokio::test]
+async fn rejects_invalid_input_with_a_pointer() {
+    let site = Site::new().await;
+    site.apply(json!({"namespaces": [{"name": "shop"}]})).await;
+    let and = |more: Value| json!({"changes": with(responds(200, "next"), &more)});
+    for (fields, pointer) in [
+        (json!({"steps": []}), "/steps"),
+        (json!({"steps": ["10%", "10%"]}), "/steps"),
+        (json!({"steps": ["101%"]}), "/steps"),
+        (json!({"interval": "500ms"}), "/interval"),
+        (json!({"sticky": "header:"}), "/sticky"),
+        (
+            json!({"preview": {"header": "a b", "value": "1"}}),
+            "/preview",
+        ),
+        (json!({"guard": {"eror_ratio": "1%"}}), "/guard"),
+        (json!({"changes": responds(200, "live")}), "/changes"),
+        (
+            json!({"changes": {"services": [{"name": "unused", "urls": []}]}}),
+            "/changes",
+        ),
+        (
+            and(json!({"modules": [{"name": "m", "source": "export const = 1"}]})),
+            "/changes/modules/0/source",
+        ),
+        (
+            and(json!({"secrets": [{"name": "s", "data": "x"}]})),
+            "/changes/secrets",
+        ),
+        (
+            and(json!({"consumers": [{"name": "c"}]})),
+            "/changes/consumers",
+        ),
+        (
+            and(json!({"services": [{"namespace": "shop", "name": "s", "urls": []}]})),
+            "/changes/services/0",
+        ),
+        (
+            and(json!({"documents": [{"collection": "c", "id": "d", "data": 1}]})),
+            "/changes/documents/0",
+        ),
+    ] {
+        let problem = body_of(&site.post(fields.clone()).await, 422);
+        let found = problem["errors"][0]["pointer"].as_str().unwrap_or_default();
+        assert!(found.starts_with(pointer), "{fields}: {problem}");
+    }
+    assert_eq!(site.read("rollout").await["items"], json!([]));
+}

@@ -1,0 +1,96 @@
+//! The guard compares the candidate with the live version.
+
+use super::*;
+use dgate_tests::client::Conn;
+
+#[tokio::test]
+async fn a_failing_candidate_is_rolled_back_without_a_revision() {
+    let site = Site::new().await;
+    let before = site.revision().await;
+    let id = site.start(json!({"changes": responds(500, "next")})).await;
+    let ended = site.drive(id).await;
+    assert_eq!(ended["status"], "rolled_back");
+    assert!(reason(&ended).contains("error_ratio"), "{ended}");
+    site.everybody_gets("/", "live").await;
+    assert_eq!(site.revision().await, before);
+}
+
+#[tokio::test]
+async fn total_failure_counts_from_the_fiftieth_request() {
+    let site = Site::new().await;
+    let fields = json!({"changes": responds(500, "next"), "preview": preview(), "guard": {"min_requests": 1000}});
+    let id = site.start(fields).await;
+    site.previews(50).await;
+    site.reaches(id, "/status", "rolled_back").await;
+}
+
+#[tokio::test]
+async fn errors_that_both_versions_have_do_not_fail_the_candidate() {
+    let site = Site::new().await;
+    site.apply(responds(500, "live")).await;
+    let id = site
+        .start(json!({"changes": responds(500, "next"), "interval": "1s"}))
+        .await;
+    let ended = site.drive(id).await;
+    assert_eq!(ended["status"], "completed", "{ended}");
+}
+
+#[tokio::test]
+async fn a_limit_of_none_is_not_checked() {
+    let site = Site::new().await;
+    let guard = json!({"min_requests": 60, "error_ratio": "none", "latency_p99": "none"});
+    let id = site
+        .start(json!({"changes": responds(500, "next"), "interval": "1s", "guard": guard}))
+        .await;
+    assert_eq!(site.drive(id).await["status"], "completed");
+}
+
+#[tokio::test]
+async fn a_failure_can_pause_the_rollout_and_resume_resets_the_figures() {
+    let site = Site::new().await;
+    let id = site
+        .start(json!({"changes": responds(500, "next"), "on_failure": "pause"}))
+        .await;
+    let paused = site.drive(id).await;
+    assert_eq!(paused["status"], "paused");
+    assert!(reason(&paused).contains("error_ratio"), "{paused}");
+    let resumed = site.act(id, "resume").await;
+    assert_eq!(resumed["figures"]["candidate"]["errors"], 0);
+    assert_eq!(resumed["reason"], Value::Null);
+    assert_eq!(site.drive(id).await["status"], "paused");
+    assert_eq!(site.act(id, "promote").await["status"], "completed");
+    assert_eq!(site.versions("/").await, ["next"; USERS]);
+}
+
+#[tokio::test]
+async fn a_module_that_exceeds_its_limits_is_rolled_back() {
+    let site = Site::new().await;
+    let source = "export function requestHandler() { for (;;); }";
+    let changes = json!({"modules": [{"name": "spin", "source": source, "limits": {"cpu": "20ms"}}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["spin"]}]});
+    let guard = json!({"min_requests": 10, "error_ratio": "none", "latency_p99": "none"});
+    let id = site
+        .start(json!({"changes": changes, "guard": guard}))
+        .await;
+    let ended = site.drive(id).await;
+    assert!(reason(&ended).contains("module_limits"), "{ended}");
+}
+
+#[tokio::test]
+async fn a_candidate_that_hangs_is_rolled_back_before_it_responds() {
+    let site = Site::new().await;
+    let mut changes = responds(200, "next");
+    changes["routes"][0]["plugins"][0]["config"]["delay"] = "60s".into();
+    let fields = json!({"changes": changes, "steps": ["0%"], "preview": preview(), "guard": {"min_requests": 20}});
+    let id = site.start(fields).await;
+    site.versions("/").await;
+    let mut waiting = Vec::new();
+    for _ in 0..20 {
+        let mut conn = Conn::open(site.0.addr()).await;
+        conn.send("GET / HTTP/1.1\r\nHost: localhost\r\nx-preview: blue\r\n\r\n")
+            .await;
+        waiting.push(conn);
+    }
+    let ended = site.reaches(id, "/status", "rolled_back").await;
+    assert!(reason(&ended).contains("latency_p99"), "{ended}");
+}

@@ -1,0 +1,48 @@
+//! Other changes while a rollout is in progress.
+
+use super::*;
+
+async fn assert_ended_by_last_revision(site: &Site, id: u64) {
+    let ended = site.reaches(id, "/status", "rolled_back").await;
+    let revision = format!("revision {}", site.revision().await);
+    assert!(reason(&ended).contains(&revision), "{ended}");
+}
+
+#[tokio::test]
+async fn another_change_reaches_both_versions_and_outlasts_the_commit() {
+    let site = Site::new().await;
+    let id = site.start(json!({})).await;
+    let versions = site.versions("/").await;
+    site.apply(route("more")).await;
+    assert_eq!(site.versions("/more").await, ["more"; USERS]);
+    assert_eq!(site.versions("/").await, versions);
+    site.act(id, "promote").await;
+    assert_eq!(site.versions("/").await, ["next"; USERS]);
+    assert_eq!(site.get("/more", &[]).await.text(), "more");
+}
+
+#[tokio::test]
+async fn a_change_of_the_same_resource_ends_the_rollout() {
+    let site = Site::new().await;
+    let id = site.start(json!({})).await;
+    site.apply(responds(200, "newest")).await;
+    assert_eq!(site.versions("/").await, ["newest"; USERS]);
+    assert_ended_by_last_revision(&site, id).await;
+}
+
+#[tokio::test]
+async fn a_candidate_that_no_longer_compiles_ends_the_rollout() {
+    let site = Site::new().await;
+    site.apply(json!({"services": [{"name": "spare", "urls": []}]}))
+        .await;
+    let changes = json!({"routes": [{"name": "new", "paths": ["/new"], "service": "spare"}]});
+    let id = site.start(json!({"changes": changes})).await;
+    assert_eq!(
+        site.admin("DELETE", "service/default/spare", None)
+            .await
+            .status,
+        204
+    );
+    assert_eq!(site.versions("/new").await, ["live"; USERS]);
+    assert_ended_by_last_revision(&site, id).await;
+}

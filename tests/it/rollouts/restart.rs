@@ -1,0 +1,121 @@
+//! A rollout outlives a process: the restart of a gateway, and the loss of a cluster's leader.
+
+use super::*;
+
+#[tokio::test]
+async fn continues_in_the_same_step_after_a_crash() {
+    let site = Site::configured(json!({"storage": {"path": "data"}})).await;
+    let source = "export function requestHandler() { return 'next'; }";
+    let changes = json!({"modules": [{"name": "m", "source": source, "limits": {"cpu": "1s"}}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"]}]});
+    let guard = json!({"min_requests": USERS + 1, "latency_p99": "none"});
+    let fields = json!({"changes": changes, "steps": ["0%", "50%"], "interval": "1s", "preview": preview(), "guard": guard});
+    let id = site.start(fields).await;
+    site.previews(USERS + 1).await;
+    site.reaches(id, "/step", 1).await;
+    let versions = site.versions("/").await;
+    has_both(&versions);
+
+    let site = Site(site.0.kill().serve(&[]));
+    let rollout = site.rollout(id).await;
+    assert_eq!(rollout["step"], 1);
+    assert_eq!(rollout["figures"]["candidate"]["requests"], 0);
+    assert_eq!(site.versions("/").await, versions);
+    assert_eq!(site.drive(id).await["status"], "completed");
+
+    let site = Site(site.0.kill().serve(&[]));
+    assert_eq!(site.rollout(id).await["status"], "completed");
+    assert_eq!(site.versions("/").await, ["next"; USERS]);
+    assert!(site.start(json!({})).await > id);
+}
+
+fn node(id: usize, address: &str, more: &Value) -> Site {
+    let cluster = with(
+        json!({"listen": address, "secret": "a secret of the test cluster"}),
+        more,
+    );
+    Site(Process::start(
+        json!({"node": {"id": id}, "storage": {"path": "data"}, "proxy": {"workers": 1}, "cluster": cluster}),
+    ))
+}
+
+/// The index of the leader, once a node sees it and two followers.
+async fn leader(site: &Site) -> Option<usize> {
+    let status = site.read("cluster").await;
+    let nodes = status["nodes"].as_array()?;
+    let leader = nodes.iter().find(|node| node["role"] == "leader")?;
+    let followers = nodes.iter().filter(|node| node["role"] == "follower");
+    (followers.count() == 2).then_some(usize::try_from(leader["id"].as_u64()?).ok()? - 1)
+}
+
+#[tokio::test]
+async fn nodes_choose_alike_and_a_new_leader_decides_by_the_figures_of_all() {
+    let ports = [(); 3].map(|()| Reserved::new());
+    let seeds = json!({"seeds": [ports[0].address()]});
+    let mut nodes = vec![
+        node(1, &ports[0].address(), &json!({"bootstrap": true})),
+        node(2, &ports[1].address(), &seeds),
+        node(3, &ports[2].address(), &seeds),
+    ];
+    let mut leading = None;
+    poll_until(DEADLINE, "three voters", async || {
+        leading = leader(&nodes[2]).await;
+        leading.is_some()
+    })
+    .await;
+    // Writes are repeated, because a busy machine can cause an election at any time.
+    poll_until(DEADLINE, "the route", async || {
+        nodes[2]
+            .admin("POST", "apply", Some(responds(200, "live")))
+            .await
+            .status
+            == 200
+    })
+    .await;
+    let fields = json!({"preview": preview(),
+        "interval": "1s", "guard": {"min_requests": 150, "latency_p99": "none"}});
+    poll_until(DEADLINE, "the start", async || {
+        [201, 409].contains(&nodes[2].post(fields.clone()).await.status)
+    })
+    .await;
+    let mut versions = Vec::new();
+    for node in &nodes {
+        poll_until(DEADLINE, "the candidate", async || {
+            node.get("/", &[PREVIEW]).await.text() == "next"
+        })
+        .await;
+        versions.push(node.versions("/").await);
+    }
+    versions.dedup();
+    assert_eq!(versions.len(), 1, "{versions:?}");
+    has_both(&versions[0]);
+    let id = nodes[2].read("rollout").await["items"][0]["id"]
+        .as_u64()
+        .unwrap();
+
+    drop(nodes.remove(leading.unwrap()));
+    assert_eq!(nodes[0].versions("/").await, versions[0]);
+    // Only a follower gets traffic, so the leader has too few requests of its own.
+    let mut follower = 0;
+    poll_until(DEADLINE, "a new leader", async || {
+        follower = 1 - follower;
+        let metrics = call(
+            nodes[1 - follower].0.admin_addr(),
+            "GET",
+            "/metrics",
+            &[],
+            None,
+        )
+        .await;
+        metrics.text().contains("\ndgate_cluster_leader 1")
+    })
+    .await;
+    poll_until(DEADLINE, "the commit", async || {
+        nodes[follower].previews(50).await;
+        nodes[follower].rollout(id).await["status"] == "completed"
+    })
+    .await;
+    for node in &nodes {
+        node.everybody_gets("/", "next").await;
+    }
+}

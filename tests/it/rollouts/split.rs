@@ -1,0 +1,169 @@
+//! Which requests get the candidate, and how they are counted.
+
+use super::*;
+use dgate_tests::upstream::{ClosedPort, TestUpstream};
+
+/// Each user keeps its version while everything except the key changes.
+async fn assert_sticky(site: &Site, sticky: &str, header: &str, key: fn(usize, usize) -> String) {
+    let id = site.start(json!({"sticky": sticky})).await;
+    let mut rounds = [Vec::new(), Vec::new()];
+    for (round, versions) in rounds.iter_mut().enumerate() {
+        for user in 0..USERS {
+            let (key, address) = (key(user, round), format!("10.0.0.{round}"));
+            let mut headers = vec![(header, &*key), ("x-forwarded-for", &*address)];
+            headers.dedup_by_key(|(name, _)| *name);
+            versions.push(site.get("/", &headers).await.text());
+        }
+    }
+    has_both(&rounds[0]);
+    assert_eq!(rounds[0], rounds[1], "{sticky}");
+    site.act(id, "abort").await;
+}
+
+#[tokio::test]
+async fn a_client_stays_on_one_version() {
+    let site = Site::new().await;
+    assert_sticky(&site, "header:X-User", "x-user", |user, _| user.to_string()).await;
+    let cookies = |user, round| format!("xsid={round}; sid={user}; z={round}");
+    assert_sticky(&site, "cookie:sid", "cookie", cookies).await;
+}
+
+#[tokio::test]
+async fn requests_without_the_key_are_split_by_address() {
+    let site = Site::new().await;
+    for sticky in ["client_ip", "header:x-user", "cookie:sid", "consumer"] {
+        assert_sticky(&site, sticky, "x-forwarded-for", |user, _| {
+            format!("10.1.0.{user}")
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_stays_on_one_version_with_all_its_keys() {
+    let site = Site::new().await;
+    let key = |user, round| format!("key-{round}-of-consumer-{user}");
+    let consumer = |n| json!({"name": format!("c{n}"), "credentials": [{"key": key(n, 0)}, {"key": key(n, 1)}]});
+    let consumers: Vec<_> = (0..USERS).map(consumer).collect();
+    let namespace = json!({"name": "default", "plugins": [{"name": "key-auth"}]});
+    site.apply(json!({"namespaces": [namespace], "consumers": consumers}))
+        .await;
+    assert_sticky(&site, "consumer", "apikey", key).await;
+    site.start(json!({"sticky": "consumer", "steps": ["100%"]}))
+        .await;
+    assert_eq!(site.get("/", &[("apikey", "wrong")]).await.status, 401);
+    assert_eq!(site.get("/", &[]).await.status, 401);
+}
+
+#[tokio::test]
+async fn a_consumer_never_passes_both_versions_of_a_plugin() {
+    let site = Site::new().await;
+    let version = |body: &str, limit: u64, hide: bool| {
+        let plugins = json!([{"name": "rate-limit", "config": {"limit": limit, "window": "1h"}},
+            {"name": "key-auth", "config": {"hide_credentials": hide}}, {"name": "mock", "config": {"body": body}}]);
+        json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}],
+            "consumers": [{"name": "ann", "credentials": [{"key": "the-key-of-consumer-ann"}]}]})
+    };
+    site.apply(version("live", 1, true)).await;
+    // The first candidate uses up the live rate limit.
+    for changes in [version("next", 1, false), version("next", 9, true)] {
+        let id = site
+            .start(json!({"changes": changes, "sticky": "consumer", "steps": ["100%"]}))
+            .await;
+        assert_eq!(
+            site.get("/", &[("apikey", "the-key-of-consumer-ann")])
+                .await
+                .text(),
+            "next"
+        );
+        assert_ne!(site.get("/", &[]).await.status, 200);
+        site.act(id, "abort").await;
+    }
+}
+
+#[tokio::test]
+async fn retries_of_the_candidate_have_its_label() {
+    let (site, closed, upstream) = (Site::new().await, ClosedPort::new(), TestUpstream::echo());
+    let changes = json!({"services": [{"name": "s", "urls": [format!("http://{}", closed.addr()), upstream.url()], "retry": {"attempts": 1}}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "s"}]});
+    let id = site
+        .start(json!({"changes": changes, "steps": ["100%"]}))
+        .await;
+    site.versions("/").await;
+    let metrics = call(site.0.admin_addr(), "GET", "/metrics", &[], None)
+        .await
+        .text();
+    let series = format!(
+        r#"dgate_upstream_attempts_total{{namespace="default",route="all",rollout="{id}"}}"#
+    );
+    assert!(metrics.contains(&series), "{metrics}");
+}
+
+#[tokio::test]
+async fn without_stickiness_one_client_gets_both_versions() {
+    let site = Site::new().await;
+    site.start(json!({"sticky": "none"})).await;
+    let mut versions = Vec::new();
+    for _ in 0..USERS {
+        versions.push(site.get("/", &[]).await.text());
+    }
+    has_both(&versions);
+}
+
+#[tokio::test]
+async fn users_of_the_candidate_keep_it_as_the_share_grows() {
+    let site = Site::new().await;
+    let guard = json!({"min_requests": USERS + 1, "latency_p99": "none"});
+    let fields =
+        json!({"steps": ["50%", "60%"], "interval": "1s", "preview": preview(), "guard": guard});
+    let id = site.start(fields).await;
+    let before = site.versions("/").await;
+    assert_eq!(site.rollout(id).await["step"], 0);
+    site.previews(before.iter().filter(|v| *v == "live").count() + 1)
+        .await;
+    site.reaches(id, "/share", "60%").await;
+    for (before, after) in before.iter().zip(site.versions("/").await) {
+        assert!(before == "live" || after == "next");
+    }
+}
+
+#[tokio::test]
+async fn only_previews_of_changed_routes_get_the_candidate_at_zero_percent() {
+    let site = Site::new().await;
+    site.apply(route("same")).await;
+    let id = site
+        .start(json!({"steps": ["0%"], "preview": preview()}))
+        .await;
+    site.versions("/same").await;
+    assert_eq!(
+        site.get("/same", &[PREVIEW])
+            .await
+            .header("x-dgate-rollout"),
+        None
+    );
+    assert_eq!(site.versions("/").await, ["live"; USERS]);
+    assert_eq!(site.get("/", &[(PREVIEW.0, "green")]).await.text(), "live");
+    let reply = site.get("/", &[PREVIEW]).await;
+    assert_eq!(reply.header("x-dgate-rollout"), Some(&*id.to_string()));
+    site.reaches(id, "/figures/candidate/requests", 1).await;
+    site.reaches(id, "/figures/live/requests", USERS + 1).await;
+    poll_until(DEADLINE, "the label and the access record", async || {
+        let metrics = call(site.0.admin_addr(), "GET", "/metrics", &[], None).await;
+        let logs = site.read("logs").await;
+        metrics.text().contains(&format!("rollout=\"{id}\""))
+            && logs["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|line| line["kind"] == "access" && line["rollout"] == id)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_new_route_exists_only_in_the_candidate() {
+    let site = Site::new().await;
+    site.start(json!({"changes": route("next")})).await;
+    has_both(&site.versions("/next").await);
+    assert_eq!(site.versions("/").await, ["live"; USERS]);
+}

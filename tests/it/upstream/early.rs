@@ -1,0 +1,31 @@
+//! Tests of responses that arrive before the whole request was sent.
+
+use super::*;
+
+/// More than all buffers in between can hold.
+const LARGE: usize = 20 << 20;
+
+#[tokio::test]
+async fn returns_the_response_to_a_rejected_upload() {
+    for _ in 0..20 {
+        // Closing the connection with an unread body resets it.
+        let origin = RawUpstream::start(|mut conn| async move {
+            conn.read_head().await?;
+            conn.write("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno")
+                .await
+        });
+        let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
+        let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+        let answer = answer.unwrap();
+        assert_eq!(answer.status(), 413);
+        assert_eq!(text(answer).await, "no");
+    }
+}
+
+#[tokio::test]
+async fn closing_without_a_response_is_an_error() {
+    let origin = RawUpstream::start(|mut conn| async move { conn.read_head().await.map(drop) });
+    let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
+    let error = within("the error", send(&plain(origin.url()), upload)).await;
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamReset);
+}

@@ -1,0 +1,92 @@
+//! Tests of forwarding interim responses to clients.
+
+use dgate_tests::client::Conn;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+
+use super::http2::{HEADERS, OK_STATUS, asked, frame, greet};
+use super::*;
+
+const HINTS: &str =
+    "HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\nConnection: x-hop\r\nX-Hop: 1\r\n\r\n";
+
+/// The interim statuses before the response to a request with this version, and the response.
+async fn heard(gateway: &TestGateway, version: &str) -> (Vec<u16>, String) {
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(format!(
+        "GET / {version}\r\nHost: h\r\nConnection: close\r\n\r\n"
+    ))
+    .await;
+    let raw = String::from_utf8(conn.read_to_close().await).unwrap();
+    assert!(raw.contains("ok"), "{raw}");
+    let heads = raw.split("\r\n\r\n");
+    let interim = heads.filter_map(|head| head.strip_prefix("HTTP/1.1 1")?.get(..2)?.parse().ok());
+    let interim = interim.map(|status: u16| 100 + status).collect();
+    (interim, raw.to_lowercase())
+}
+
+#[tokio::test]
+async fn interim_responses_reach_clients_that_support_them() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        loop {
+            conn.read_head().await?;
+            conn.write("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n")
+                .await?;
+            conn.trickle(HINTS, 7, Duration::from_millis(1)).await?;
+            conn.write(OK).await?;
+        }
+    });
+    let gateway = TestGateway::start(proxy_to(origin.url()));
+    for _ in 0..2 {
+        let (interim, raw) = heard(&gateway, "HTTP/1.1").await;
+        assert_eq!(interim, [102, 103]);
+        assert!(
+            raw.contains("link: </a.css>") && !raw.contains("x-hop"),
+            "{raw}"
+        );
+        assert!(heard(&gateway, "HTTP/1.0").await.0.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn interim_responses_do_not_wait_for_the_final_one() {
+    let go_on = std::sync::Arc::new(tokio::sync::Notify::new());
+    let told = go_on.clone();
+    let origin = RawUpstream::start(move |mut conn| {
+        let told = told.clone();
+        async move {
+            conn.read_head().await?;
+            conn.write(HINTS).await?;
+            told.notified().await;
+            conn.write(OK).await?;
+            conn.hold().await
+        }
+    });
+    let gateway = TestGateway::start(proxy_to(origin.url()));
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
+    assert_eq!(conn.read_head().await.status, 103);
+    go_on.notify_one();
+    assert_eq!(conn.read_response().await.status, 200);
+}
+
+#[tokio::test]
+async fn forwards_interim_responses_of_http2_upstreams() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        greet(&mut conn).await?;
+        loop {
+            let stream = asked(&mut conn).await?;
+            // `:status: 103` and `link: </a.css>`, with values that are in no table.
+            let hints = [&[0x08, 3][..], b"103", &[0x0f, 0x1e, 8], b"</a.css>"].concat();
+            conn.write(frame(HEADERS, 4, stream, &hints)).await?;
+            conn.write(frame(HEADERS, 4, stream, OK_STATUS)).await?;
+            conn.write(frame(0, 1, stream, b"ok")).await?;
+        }
+    });
+    let mut bundle = proxy_to(origin.url());
+    bundle["services"][0]["protocol"] = "h2c".into();
+    let gateway = TestGateway::start(bundle);
+    let (interim, raw) = heard(&gateway, "HTTP/1.1").await;
+    assert_eq!(interim, [103]);
+    assert!(raw.contains("link: </a.css>"), "{raw}");
+    assert!(heard(&gateway, "HTTP/1.0").await.0.is_empty());
+}

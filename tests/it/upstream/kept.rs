@@ -1,0 +1,109 @@
+//! Tests of idle connections that close while a request is on its way.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use dgate_core::layer::RetryConfig;
+
+use super::*;
+
+/// Responds once per connection, and closes it after the second request has arrived. Waits for `first` requests before
+/// it responds.
+fn closing_under_the_second(first: usize) -> RawUpstream {
+    let answered = Arc::new(AtomicUsize::new(0));
+    RawUpstream::start(move |mut conn| {
+        let answered = answered.clone();
+        async move {
+            conn.read_head().await?;
+            // The waiting clients get their first responses together, so each of them keeps a connection.
+            answered.fetch_add(1, SeqCst);
+            while answered.load(SeqCst) < first {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            conn.write(OK).await?;
+            conn.read_head().await?;
+            Ok(())
+        }
+    })
+}
+
+#[tokio::test]
+async fn repeats_idempotent_requests_on_a_new_connection() {
+    let origin = closing_under_the_second(3);
+    // There is no budget for retries.
+    let retry = serde_json::json!({"attempts": 0, "budget": {"ratio": 0, "min_per_sec": 0}});
+    let retry: RetryConfig = serde_json::from_value(retry).unwrap();
+    let upstream = Upstream::builder().endpoint(origin.url()).retry(retry);
+    let upstream = upstream.build().unwrap();
+    let first = futures_util::future::join_all((0..3).map(|_| send(&upstream, get("/"))));
+    for answer in within("the first answers", first).await {
+        assert_eq!(text(answer.unwrap()).await, "ok");
+    }
+    assert_eq!(origin.connections(), 3);
+    for (req, connections) in [
+        (get("/"), 4),
+        (request(Method::PUT, "/", "a small body"), 5),
+    ] {
+        let answer = within("an answer", send(&upstream, req)).await;
+        assert_eq!(text(answer.unwrap()).await, "ok");
+        assert_eq!(origin.connections(), connections);
+    }
+    assert!(origin.received(4).ends_with(b"a small body"));
+}
+
+#[tokio::test]
+async fn does_not_repeat_other_requests() {
+    let origin = closing_under_the_second(1);
+    let upstream = plain(origin.url());
+    text(send(&upstream, get("/")).await.unwrap()).await;
+    let post = within(
+        "the error",
+        send(&upstream, request(Method::POST, "/", "x")),
+    )
+    .await;
+    assert_eq!(post.unwrap_err().kind(), ErrorKind::UpstreamReset);
+    assert_eq!(origin.connections(), 1);
+}
+
+#[tokio::test]
+async fn new_connections_that_close_are_errors() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        if conn.index() == 0 {
+            conn.write(OK).await?;
+            conn.read_head().await?;
+        }
+        Ok(())
+    });
+    let upstream = plain(origin.url());
+    text(send(&upstream, get("/")).await.unwrap()).await;
+    let error = within("the error", send(&upstream, get("/"))).await;
+    assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamReset);
+    assert_eq!(origin.connections(), 2);
+}
+
+#[tokio::test]
+async fn keeps_all_connections_of_a_burst() {
+    const AT_ONCE: usize = 300;
+    let wave = Arc::new(tokio::sync::Barrier::new(AT_ONCE));
+    let origin = RawUpstream::start(move |mut conn| {
+        let wave = wave.clone();
+        async move {
+            loop {
+                conn.read_head().await?;
+                wave.wait().await;
+                conn.write(OK).await?;
+            }
+        }
+    });
+    let upstream = plain(origin.url());
+    for _ in 0..3 {
+        let one = |_| async { text(send(&upstream, get("/")).await.unwrap()).await };
+        within(
+            "a wave",
+            futures_util::future::join_all((0..AT_ONCE).map(one)),
+        )
+        .await;
+    }
+    assert_eq!(origin.connections(), AT_ONCE);
+}

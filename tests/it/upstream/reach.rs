@@ -1,0 +1,172 @@
+//! Tests of endpoints that are unreachable or busy. Other endpoints replace them without any configuration.
+
+use dgate_core::Exchange;
+use dgate_core::layer::RetryConfig;
+use dgate_core::upstream::{Balancing, LoadBalancerConfig};
+use dgate_tests::upstream::ClosedPort;
+use serde_json::json;
+
+use super::*;
+
+/// Retries without a budget.
+fn retry(change: serde_json::Value) -> RetryConfig {
+    let mut config = json!({"budget": {"ratio": 0.0, "min_per_sec": 0}});
+    let more = change.as_object().unwrap().clone();
+    config.as_object_mut().unwrap().extend(more);
+    serde_json::from_value(config).unwrap()
+}
+
+fn service(urls: &[String], change: serde_json::Value) -> dgate_core::upstream::UpstreamBuilder {
+    let builder = Upstream::builder().retry(retry(change));
+    urls.iter()
+        .fold(builder, |builder, url| builder.endpoint(url))
+}
+
+fn url(port: &ClosedPort) -> String {
+    format!("http://{}", port.addr())
+}
+
+/// Sends this number of requests, none of which may fail. Returns the number of additional attempts.
+async fn repeated(upstream: &Upstream, count: usize) -> u32 {
+    let mut repeated = 0;
+    for n in 0..count {
+        let method = [Method::GET, Method::POST][n % 2].clone();
+        let mut req = request(method, "/", "a body");
+        let ctx = Exchange::new(Default::default());
+        ctx.attach(&mut req);
+        assert_eq!(send(upstream, req).await.unwrap().status(), 200);
+        repeated += ctx.attempt();
+    }
+    repeated
+}
+
+#[tokio::test]
+async fn unreachable_endpoints_fail_no_request_and_are_avoided() {
+    for policy in [
+        Balancing::RoundRobin,
+        Balancing::Random,
+        Balancing::LeastRequest,
+        Balancing::PeakEwma,
+        Balancing::Hash,
+    ] {
+        let (closed, origin) = (ClosedPort::new(), TestUpstream::echo());
+        let upstream = service(&[url(&closed), origin.url()], json!({}))
+            .load_balancer(LoadBalancerConfig::new(policy))
+            .build()
+            .unwrap();
+        assert!(repeated(&upstream, 40).await <= 1, "{policy:?}");
+        assert_eq!(origin.requests().len(), 40);
+    }
+}
+
+#[tokio::test]
+async fn requests_find_the_only_reachable_endpoint() {
+    let closed: Vec<_> = (0..6).map(|_| ClosedPort::new()).collect();
+    let origin = TestUpstream::echo();
+    let mut urls: Vec<_> = closed.iter().map(url).collect();
+    urls.push(origin.url());
+    let upstream = service(&urls, json!({"attempts": 1})).build().unwrap();
+    repeated(&upstream, 10).await;
+    assert_eq!(origin.requests().len(), 10);
+}
+
+#[tokio::test]
+async fn tries_all_endpoints_if_all_are_unreachable() {
+    for count in [1, 2, 3] {
+        let mut closed: Vec<_> = (0..count).map(|_| ClosedPort::new()).collect();
+        let urls: Vec<_> = closed.iter().map(url).collect();
+        let upstream = service(&urls, json!({})).build().unwrap();
+        for _ in 0..3 {
+            let error = send(&upstream, get("/")).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::UpstreamConnect);
+        }
+        let back = closed.remove(0).open();
+        repeated(&upstream, 10).await;
+        assert_eq!(back.requests().len(), 10);
+    }
+}
+
+#[tokio::test]
+async fn circuits_open_if_all_endpoints_are_unreachable() {
+    let (closed, other) = (ClosedPort::new(), ClosedPort::new());
+    let breaker = json!({"min_requests": 2, "open_for": "60s"});
+    let upstream = service(&[url(&closed), url(&other)], json!({"attempts": 0}))
+        .breaker(serde_json::from_value(breaker).unwrap())
+        .build()
+        .unwrap();
+    let mut codes = Vec::new();
+    for _ in 0..5 {
+        codes.push(send(&upstream, get("/")).await.unwrap_err().code());
+    }
+    assert_eq!(codes[..4], ["upstream_connect_failed"; 4]);
+    assert_eq!(codes[4], "circuit_open");
+}
+
+/// Responds with this status and requests a pause of one minute.
+fn busy(status: u16) -> TestUpstream {
+    TestUpstream::with(move |_| {
+        let answer = http::Response::builder()
+            .status(status)
+            .header("retry-after", "60");
+        async move { answer.body(Body::empty()).unwrap() }
+    })
+}
+
+#[tokio::test]
+async fn retry_after_applies_only_to_its_endpoint() {
+    for (status, on) in [(503, json!([503])), (429, json!([429]))] {
+        let (busy, origin) = (busy(status), TestUpstream::echo());
+        let budget = json!({"min_per_sec": 10});
+        let retry = json!({"on": on, "budget": budget, "methods": ["GET", "POST"]});
+        let urls = [busy.url(), origin.url()];
+        let upstream = service(&urls, retry).build().unwrap();
+        repeated(&upstream, 20).await;
+        assert!(busy.requests().len() <= 1, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_429_without_retry_does_not_affect_the_endpoint() {
+    let (busy, origin) = (busy(429), TestUpstream::echo());
+    let upstream = service(&[busy.url(), origin.url()], json!({}));
+    let upstream = upstream.build().unwrap();
+    for _ in 0..10 {
+        send(&upstream, get("/")).await.unwrap();
+    }
+    assert_eq!((busy.requests().len(), origin.requests().len()), (5, 5));
+}
+
+#[tokio::test]
+async fn retries_do_not_advance_the_round_robin() {
+    let bad = TestUpstream::with(|_| async {
+        let answer = http::Response::builder().status(502);
+        answer.body(Body::empty()).unwrap()
+    });
+    let origin = TestUpstream::echo();
+    let budget = json!({"budget": {"min_per_sec": 100}});
+    let upstream = service(&[bad.url(), origin.url()], budget).build().unwrap();
+    for _ in 0..20 {
+        assert_eq!(send(&upstream, get("/")).await.unwrap().status(), 200);
+    }
+    assert_eq!(bad.requests().len(), 10);
+}
+
+#[tokio::test]
+async fn silent_endpoints_are_replaced_within_a_short_timeout() {
+    // The queue is full, so the kernel drops new connections.
+    let silent = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    let any: std::net::SocketAddr = "127.0.0.1:0".parse().unwrap();
+    silent.bind(&any.into()).unwrap();
+    silent.listen(0).unwrap();
+    let addr = silent.local_addr().unwrap().as_socket().unwrap();
+    let _queued = std::net::TcpStream::connect(addr).unwrap();
+    let origin = TestUpstream::echo();
+    for limit in ["request", "attempt"] {
+        let time = json!({limit: if limit == "request" { "2s" } else { "200ms" }});
+        let upstream = service(&[format!("http://{addr}"), origin.url()], json!({}))
+            .timeouts(&timeouts(time))
+            .build()
+            .unwrap();
+        assert!(repeated(&upstream, 6).await <= 1, "{limit}");
+    }
+}

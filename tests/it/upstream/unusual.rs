@@ -1,0 +1,116 @@
+//! Tests of unusual but common responses. They are forwarded as well-formed HTTP.
+
+use super::*;
+
+/// The result of this response to a request with a method, and whether the connection is reused.
+async fn answered(method: Method, answer: impl Into<String>) -> (Response, bool) {
+    let answer = answer.into();
+    let origin = RawUpstream::start(move |mut conn| {
+        let answer = answer.clone();
+        async move {
+            loop {
+                conn.read_head().await?;
+                conn.write(&answer).await?;
+            }
+        }
+    });
+    let upstream = plain(origin.url());
+    for _ in 0..2 {
+        let req = request(method.clone(), "/", Body::empty());
+        let answer = within("an answer", send(&upstream, req)).await.unwrap();
+        within("its body", text(answer)).await;
+    }
+    let reused = origin.connections() == 1;
+    let req = request(method, "/", Body::empty());
+    (send(&upstream, req).await.unwrap(), reused)
+}
+
+#[tokio::test]
+async fn accepts_large_response_heads() {
+    for (lines, length) in [(101, 1), (150, 1), (3000, 10), (8, 8 * 1024), (60, 2000)] {
+        let value = "v".repeat(length);
+        let cookies: String = (0..lines)
+            .map(|n| format!("Set-Cookie: c{n}={value}\r\n"))
+            .collect();
+        let answer = format!("HTTP/1.1 200 OK\r\n{cookies}Content-Length: 2\r\n\r\nok");
+        let (answer, reused) = answered(Method::GET, answer).await;
+        let cookies = answer.headers().get_all("set-cookie").iter().count();
+        assert_eq!((cookies, reused), (lines, true), "{length}");
+        assert_eq!(text(answer).await, "ok");
+    }
+}
+
+#[tokio::test]
+async fn accepts_large_heads_in_chunks() {
+    let lines: String = (0..500).map(|n| format!("X-{n}: {n}\r\n")).collect();
+    let origin = RawUpstream::start(move |mut conn| {
+        let head = format!("HTTP/1.1 200 OK\r\n{lines}Transfer-Encoding: chunked\r\n\r\n");
+        async move {
+            conn.read_head().await?;
+            conn.trickle(head, 1000, Duration::from_millis(1)).await?;
+            conn.trickle("4\r\nlate\r\n0\r\n\r\n", 1, Duration::from_millis(1))
+                .await?;
+            conn.hold().await
+        }
+    });
+    let answer = within("the answer", send(&plain(origin.url()), get("/"))).await;
+    let answer = answer.unwrap();
+    assert_eq!(answer.headers()["x-499"], "499");
+    assert_eq!(within("the body", text(answer)).await, "late");
+}
+
+#[tokio::test]
+async fn accepts_spaces_before_colons_and_folded_lines() {
+    let answer = "HTTP/1.1 200 OK\r\nX-Blank : one\r\nX-Folded: two\r\n  and three\r\nContent-Length : 2\r\n\r\nok";
+    let (answer, _) = answered(Method::GET, answer).await;
+    assert_eq!(answer.headers()["x-blank"], "one");
+    assert_eq!(answer.headers()["x-folded"], "two and three");
+    assert_eq!(text(answer).await, "ok");
+}
+
+#[tokio::test]
+async fn merges_repeated_content_lengths() {
+    for lengths in [
+        "Content-Length: 2\r\nContent-Length: 2",
+        "Content-Length: 2, 2",
+    ] {
+        let answer = format!("HTTP/1.1 200 OK\r\n{lengths}\r\n\r\nok");
+        let (answer, reused) = answered(Method::GET, answer).await;
+        let lengths: Vec<_> = answer.headers().get_all("content-length").iter().collect();
+        assert!(lengths == ["2"] && reused, "{lengths:?}");
+        assert_eq!(text(answer).await, "ok");
+    }
+}
+
+#[tokio::test]
+async fn closes_the_connection_after_a_204_with_a_body() {
+    for (head, reused) in [
+        ("Content-Length: 0\r\n\r\n", true),
+        ("Content-Length: 4\r\n\r\nevil", false),
+        ("Content-Length: 4\r\n\r\n", false),
+        ("Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n", false),
+        ("\r\nevil", false),
+    ] {
+        let (answer, was_reused) =
+            answered(Method::GET, format!("HTTP/1.1 204 No\r\n{head}")).await;
+        assert_eq!(
+            (answer.status().as_u16(), was_reused),
+            (204, reused),
+            "{head:?}"
+        );
+        assert!(!answer.headers().contains_key("content-length"));
+    }
+}
+
+#[tokio::test]
+async fn keeps_the_content_length_of_head_responses() {
+    for (length, expected) in [("Content-Length: 4\r\n", Some("4")), ("", None)] {
+        let answer = format!("HTTP/1.1 200 OK\r\n{length}\r\n");
+        let (answer, reused) = answered(Method::HEAD, answer).await;
+        let length = answer.headers().get("content-length");
+        assert_eq!(
+            (length.map(|l| l.to_str().unwrap()), reused),
+            (expected, true)
+        );
+    }
+}
