@@ -7,7 +7,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
 @default:
     just --list --unsorted
 
-# Run all checks of CI without changing files, and the tests last
+# Run all CI checks without changing files; the tests run last
 verify: check-fmt check-docs deny clippy rustdoc doctest install nextest
 
 # Format, and apply the automatic fixes of clippy
