@@ -29,3 +29,45 @@ async fn closing_without_a_response_is_an_error() {
     let error = within("the error", send(&plain(origin.url()), upload)).await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::UpstreamReset);
 }
+
+#[tokio::test]
+async fn a_refusal_without_a_length_ends_with_the_reset() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write("HTTP/1.0 413 Too Large\r\n\r\nno").await
+    });
+    let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
+    let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+    assert_eq!(text(answer.unwrap()).await, "no");
+}
+
+#[tokio::test]
+async fn an_upload_that_is_accepted_early_arrives_whole() {
+    const LENGTH: usize = 8 << 20;
+    let origin = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write(OK).await?;
+        conn.read_exact(LENGTH).await?;
+        conn.hold().await
+    });
+    let upstream = plain(origin.url());
+    let upload = request(Method::POST, "/", vec![b'x'; LENGTH]);
+    let answer = within("the answer", send(&upstream, upload)).await;
+    assert_eq!(text(answer.unwrap()).await, "ok");
+    poll_until(DEADLINE, "the whole upload", async || {
+        origin.received(0).len() > LENGTH
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_early_success_does_not_wait_for_a_stalled_upload() {
+    let origin = RawUpstream::start(|mut conn| async move {
+        conn.read_head().await?;
+        conn.write(OK).await?;
+        conn.stall().await
+    });
+    let upload = request(Method::POST, "/", vec![b'x'; LARGE]);
+    let answer = within("the answer", send(&plain(origin.url()), upload)).await;
+    assert_eq!(text(answer.unwrap()).await, "ok");
+}

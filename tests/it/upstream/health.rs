@@ -246,3 +246,18 @@ async fn a_rebuilt_upstream_keeps_the_health_of_its_endpoints() {
     drop(older);
     assert_eq!(shares(&heir, &[&bad, &well]).await, [0, 10]);
 }
+
+#[tokio::test]
+async fn checks_accept_unusual_response_heads() {
+    for lines in ["X-A : b\r\n".to_owned(), "X-A: b\r\n".repeat(150)] {
+        let head =
+            format!("HTTP/1.1 200 OK\r\n{lines}Connection: close\r\nContent-Length: 0\r\n\r\n");
+        let (unusual, (_, usual)) = (RawUpstream::answering(head), checked(200));
+        let upstream = watched(&[unusual.url(), usual.url()], active(json!({})));
+        poll_until(DEADLINE, "some checks", async || unusual.connections() > 4).await;
+        poll_until(DEADLINE, "two healthy endpoints", async || {
+            shares(&upstream, &[&usual]).await == [5]
+        })
+        .await;
+    }
+}

@@ -312,7 +312,14 @@ async fn uses_http1_temporarily_if_the_upstream_requires_it() {
     const HTTP_1_1_REQUIRED: [u8; 4] = [0, 0, 0, 0xd];
     let reset = frame(RST_STREAM, 0, 1, &HTTP_1_1_REQUIRED);
     let gone = frame(GOAWAY, 0, 0, &[[0; 4], HTTP_1_1_REQUIRED].concat());
-    for (refusal, at_once) in [(reset, false), (gone.clone(), false), (gone, true)] {
+    // Node.js names the refused request as the last one that it has received.
+    let named = frame(GOAWAY, 0, 0, &[[0, 0, 0, 1], HTTP_1_1_REQUIRED].concat());
+    for (refusal, at_once, closes) in [
+        (reset, false, false),
+        (gone.clone(), false, false),
+        (gone, true, false),
+        (named, false, true),
+    ] {
         let origin = RawUpstream::start(move |mut conn| {
             let refusal = refusal.clone();
             async move {
@@ -325,7 +332,10 @@ async fn uses_http1_temporarily_if_the_upstream_requires_it() {
                         asked(&mut conn).await?;
                     }
                     conn.write(refusal).await?;
-                    return conn.hold().await;
+                    return match closes {
+                        true => conn.close().await,
+                        false => conn.hold().await,
+                    };
                 }
                 loop {
                     let head = conn.read_head().await?;

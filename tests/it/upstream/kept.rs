@@ -107,3 +107,24 @@ async fn keeps_all_connections_of_a_burst() {
     }
     assert_eq!(origin.connections(), AT_ONCE);
 }
+
+#[tokio::test]
+async fn leftovers_on_an_idle_connection_are_not_a_response() {
+    for leftover in [
+        "HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
+        "the body of a response to HEAD",
+    ] {
+        let origin = RawUpstream::start(move |mut conn| async move {
+            conn.read_head().await?;
+            conn.write(OK).await?;
+            conn.read_head().await?;
+            conn.write(leftover).await?;
+            conn.close().await
+        });
+        let upstream = plain(origin.url());
+        for _ in 0..2 {
+            assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+        }
+        assert_eq!(origin.connections(), 2);
+    }
+}

@@ -206,3 +206,41 @@ async fn takes_a_connection_that_becomes_free_during_a_handshake() {
     let both = futures_util::future::join_all((0..2).map(one));
     assert_eq!(within("both responses", both).await, ["ok", "ok"]);
 }
+
+#[tokio::test]
+async fn logins_use_http1_and_grpc_uses_http2() {
+    let authority = authority();
+    let addr = serve(&authority, &["h2", "http/1.1"]).await;
+    let upstream = secure("localhost", addr, Protocol::Auto, trusting(&authority));
+    for (name, value, spoken) in [
+        ("authorization", "Negotiate YW5u", "HTTP/1.1"),
+        ("content-type", "application/grpc", "HTTP/2.0"),
+        ("authorization", "NTLM YW5u", "HTTP/1.1"),
+        ("authorization", "Bearer YW5u", "HTTP/2.0"),
+    ] {
+        let mut req = get("/");
+        req.headers_mut().insert(name, value.parse().unwrap());
+        let answer = send(&upstream, req).await.unwrap();
+        assert_eq!(text(answer).await, spoken, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_without_a_length_may_end_without_a_tls_alert() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let authority = authority();
+    let acceptor = acceptor(&authority, &[]);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let mut stream = acceptor.accept(listener.accept().await?.0).await?;
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await?);
+        }
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nok").await?;
+        stream.flush().await
+    });
+    let upstream = secure("localhost", addr, Protocol::Auto, trusting(&authority));
+    assert_eq!(text(send(&upstream, get("/")).await.unwrap()).await, "ok");
+}

@@ -30,7 +30,7 @@ pub struct MaxInflightConfig {
     #[serde(default)]
     #[schemars(range(max = 1_000_000))]
     pub queue: u32,
-    /// Maximum waiting time. Default 1s: a client that waits longer has often gone already.
+    /// Maximum waiting time. Default 1s, because clients often disconnect after a longer wait.
     #[serde(default = "default_queue_timeout")]
     pub queue_timeout: Duration,
 }

@@ -135,9 +135,7 @@ pub(super) fn request(
                 .get_all(header::CONTENT_LENGTH)
                 .iter()
                 .fold(Declared::Nothing, Declared::and),
-            login: [header::AUTHORIZATION, header::PROXY_AUTHORIZATION]
-                .iter()
-                .any(|name| headers.get(name).is_some_and(is_login)),
+            login: super::owned::has_login(&headers),
             headers,
         },
     };

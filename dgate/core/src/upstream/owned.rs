@@ -83,6 +83,13 @@ pub(super) fn is_login(credentials: &HeaderValue) -> bool {
     is_for_connection(credentials.as_bytes())
 }
 
+/// Whether a request has such credentials.
+pub(super) fn has_login(headers: &HeaderMap) -> bool {
+    [header::AUTHORIZATION, header::PROXY_AUTHORIZATION]
+        .iter()
+        .any(|name| headers.get_all(name).iter().any(is_login))
+}
+
 /// Whether credentials or a challenge use such a scheme.
 fn is_for_connection(credentials: &[u8]) -> bool {
     let known: [&[u8]; 3] = [b"ntlm", b"negotiate", b"nego2"];

@@ -15,6 +15,7 @@ use super::{Endpoint, Protocol, Upstream};
 use crate::body::Body;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use http::StatusCode;
 use http::request::Parts;
 use std::io;
 use std::time::Duration;
@@ -62,7 +63,10 @@ impl Upstream {
                 && let Some(place) = pools.http2().place()
             {
                 (Opened::H2(place), false)
-            } else if any && let Some(h1) = pools.take(owner, (!repeats).then_some(begun)) {
+            } else if any
+                && !(http2 && is_grpc(parts))
+                && let Some(h1) = pools.take(owner, (!repeats).then_some(begun))
+            {
                 (Opened::H1(h1), false)
             } else {
                 // Opening a connection is rare and its future is large. It is boxed, so that the futures of all other
@@ -103,6 +107,22 @@ impl Upstream {
                 }
                 Opened::H2(place) => Box::pin(http2::send(place, req, around)).await,
             };
+            if let Err(Failure::Failed(error) | Failure::Ended(error)) = &result
+                && !fresh
+                && has_timed_out(error)
+            {
+                // The other idle connections are probably dead too.
+                pools.forget();
+            }
+            if is_leftover(&result)
+                && !(h2 || fresh)
+                && repeats
+                && begun.elapsed() <= IDLE_CLOSE
+                && let Some(again) = wish.next().zip(work.source.again())
+            {
+                (wish, body) = again;
+                continue;
+            }
             match result {
                 Ok(sent) => {
                     if h2
@@ -132,9 +152,6 @@ impl Upstream {
                     let Some(again) = again else {
                         return Err(error);
                     };
-                    if has_timed_out(&error) {
-                        pools.forget();
-                    }
                     (wish, body) = again;
                 }
                 Err(Failure::Refused(refusal, whole, error)) => {
@@ -163,7 +180,7 @@ impl Upstream {
         }
     }
 
-    /// Whether to use HTTP/2. Upgrades need HTTP/1.1 (RFC 9113 §8.6), and so do clients with a connection of their own.
+    /// Whether to use HTTP/2. Upgrades need HTTP/1.1 (RFC 9113 §8.6), and so do logins of a connection.
     fn speaks_http2(
         &self,
         ctx: &Exchange,
@@ -173,7 +190,11 @@ impl Upstream {
     ) -> bool {
         let can = match self.shared.protocol.at(&endpoint.target) {
             Protocol::Http1 => false,
-            Protocol::Auto => endpoint.target.https() && !forward::upgrades(parts, ctx),
+            Protocol::Auto => {
+                endpoint.target.https()
+                    && !forward::upgrades(parts, ctx)
+                    && !owned::has_login(&parts.headers)
+            }
             Protocol::Http2 => endpoint.target.https(),
             Protocol::H2c => true,
         };
@@ -189,6 +210,16 @@ impl Upstream {
 fn is_grpc(parts: &Parts) -> bool {
     let content_type = parts.headers.get(http::header::CONTENT_TYPE);
     content_type.is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Whether a result on an idle connection may have been sent before the request: the 408 with which some servers close
+/// the connection, or extra bytes after the previous response.
+fn is_leftover(result: &Result<Sent, Failure>) -> bool {
+    match result {
+        Ok(Sent::Answer(response, _)) => response.status() == StatusCode::REQUEST_TIMEOUT,
+        Err(Failure::Failed(error)) => error.kind() == ErrorKind::UpstreamProtocol,
+        _ => false,
+    }
 }
 
 fn asks_for_login(sent: &Sent) -> bool {

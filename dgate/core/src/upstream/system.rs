@@ -142,9 +142,11 @@ struct State {
 }
 
 impl Name {
-    /// Whether earlier addresses are known.
-    fn is_known(&self) -> bool {
-        self.state.lock().known.iter().any(|k| !k.is_empty())
+    /// Whether the lookup has failed for a family that has earlier addresses.
+    fn keeps_addresses(&self, heard: &[Heard; 2]) -> bool {
+        let state = self.state.lock();
+        let mut families = state.known.iter().zip(heard);
+        families.any(|(known, heard)| !known.is_empty() && matches!(heard, Heard::Failed(_)))
     }
 
     /// Stores the addresses of one family. The other one may take longer.
@@ -327,6 +329,14 @@ mod tests {
         assert!(name.state.lock().begins(Stamp::default()).is_some());
         name.settles([found(V4), Heard::Nothing]);
         assert_eq!(given(&name), Some(vec![V4]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_of_the_unused_family_does_not_end_the_search() {
+        let name = asked();
+        name.settles([Heard::Addresses(vec![V4], HOUR), failed()]);
+        assert!(!name.keeps_addresses(&[Heard::Nothing, failed()]));
+        assert!(name.keeps_addresses(&[failed(), Heard::Nothing]));
     }
 
     #[tokio::test(start_paused = true)]

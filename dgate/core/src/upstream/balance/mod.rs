@@ -64,7 +64,7 @@ pub enum Balancing {
     Random,
     /// Of two random endpoints, the one with fewer requests in flight for its weight.
     LeastRequest,
-    /// Of two random endpoints, the one with less latency times requests in flight. A peak counts at once and fades
+    /// Of two random endpoints, the one with the lower product of latency and requests in flight. A latency spike counts immediately and decays
     /// over ten seconds.
     PeakEwma,
     /// The same endpoint for the same key. If an endpoint disappears, only its keys move.

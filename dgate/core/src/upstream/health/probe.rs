@@ -79,7 +79,12 @@ async fn ask(way: &Way, active: &ActiveConfig) -> Result<StatusCode, BoxError> {
     if !h2 {
         let req = req.header(header::HOST, host).body(Body::empty())?;
         let mut builder = http1::Builder::new();
-        builder.title_case_headers(way.header_case == HeaderCase::Title);
+        // Accepts the same responses as the client for requests.
+        builder
+            .title_case_headers(way.header_case == HeaderCase::Title)
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .max_headers(crate::upstream::http1::MAX_HEADERS);
         let (mut send, conn) = builder.handshake(io).await?;
         return answered(send.send_request(req), conn).await;
     }

@@ -10,13 +10,20 @@ use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::time::Instant;
 
-/// The body that follows a head which arrived at `now`.
-pub(super) fn new(mut h1: Box<H1>, framing: Framing, around: &Around<'_>, now: Instant) -> Body {
+/// The body that follows a head which arrived at `now`. `refused`: the upstream has refused an upload.
+pub(super) fn new(
+    mut h1: Box<H1>,
+    framing: Framing,
+    refused: bool,
+    around: &Around<'_>,
+    now: Instant,
+) -> Body {
     // Most bodies arrive together with the head.
     if let Framing::Length(length) = framing
         && length <= h1.unread.len() as u64
@@ -33,6 +40,7 @@ pub(super) fn new(mut h1: Box<H1>, framing: Framing, around: &Around<'_>, now: I
         h1: Some(h1),
         pools: around.pools.clone(),
         framing,
+        refused,
         chunks: Chunks::default(),
         last: None,
         idle: Idle::new(around.idle),
@@ -45,6 +53,7 @@ struct Streamed {
     pools: Arc<Pools>,
     /// A length counts down.
     framing: Framing,
+    refused: bool,
     chunks: Chunks,
     /// The trailers or the error that follow the data.
     last: Option<Box<Result<HeaderMap, Error>>>,
@@ -55,10 +64,24 @@ fn broken(cause: impl Into<BoxError>) -> Error {
     Error::new(ErrorKind::UpstreamReset).with_cause(cause)
 }
 
+/// Whether an error is a usual end of a body without a length. Many TLS servers close without an alert, and closing
+/// with an unread upload resets the connection.
+fn is_close(error: &Error, refused: bool) -> bool {
+    let cause = std::error::Error::source(error).and_then(|e| e.downcast_ref::<io::Error>());
+    match cause.map(io::Error::kind) {
+        Some(io::ErrorKind::UnexpectedEof) => true,
+        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => refused,
+        _ => false,
+    }
+}
+
 impl Streamed {
     /// Takes the data of one read, which may be empty. `more` is the result of that read.
     fn take(&mut self, mut h1: Box<H1>, more: Result<bool, Error>) -> Bytes {
         let (data, ended) = match (more, &mut self.framing) {
+            (Err(error), Framing::Close) if is_close(&error, self.refused) => {
+                (Bytes::new(), Ok(true))
+            }
             (Err(error), _) => (Bytes::new(), Err(error)),
             (Ok(more), Framing::Close) => (std::mem::take(&mut h1.unread), Ok(!more)),
             (Ok(false), _) => (

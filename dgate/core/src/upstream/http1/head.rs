@@ -13,7 +13,7 @@ use std::mem::MaybeUninit;
 /// Number of header lines that are parsed without an allocation.
 const USUAL_HEADERS: usize = 100;
 /// Maximum number of header lines.
-pub(super) const MAX_HEADERS: usize = 4096;
+pub(in crate::upstream) const MAX_HEADERS: usize = 4096;
 
 /// How a body ends.
 #[derive(Debug, PartialEq, Eq)]

@@ -9,6 +9,8 @@ mod chunks;
 mod head;
 mod request;
 
+pub(super) use head::MAX_HEADERS;
+
 use super::client::{Around, Failure, Sent};
 use super::connect::Stream;
 use super::owned::{Owner, asks_for_login};
@@ -27,8 +29,12 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
+
+/// How long a complete, successful response waits for an upload that makes no progress.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// An HTTP/1.1 connection.
 pub(super) struct H1 {
@@ -100,6 +106,28 @@ impl H1 {
         Poll::Ready(Ok(true))
     }
 
+    /// Writes the rest of a request that the upstream has accepted early. Gives up after a pause, because the upstream
+    /// may never read it, and the client may wait for the response.
+    async fn finish_request(&mut self) {
+        let mut pause = std::pin::pin!(tokio::time::sleep(PAUSE));
+        poll_fn(|cx| {
+            let Some(sending) = &mut self.sending else {
+                return Poll::Ready(());
+            };
+            match sending.poll(&mut self.stream, cx) {
+                Poll::Ready(Ok(())) => self.sending = None,
+                Poll::Ready(Err(_)) => {}
+                Poll::Pending if pause.is_elapsed() => {}
+                Poll::Pending => {
+                    pause.as_mut().reset(Instant::now() + PAUSE);
+                    return pause.as_mut().poll(cx);
+                }
+            }
+            Poll::Ready(())
+        })
+        .await;
+    }
+
     /// Returns the connection to the pool after a response, if both messages are complete and nothing has followed.
     fn release(mut self: Box<Self>, pools: &Arc<Pools>, now: Instant) {
         if self.sending.is_some() || !std::mem::take(&mut self.unread).is_empty() {
@@ -138,6 +166,7 @@ pub(super) fn send<'a>(
     around: Around<'a>,
 ) -> impl Future<Output = Result<Sent, Failure>> + Send + use<'a> {
     let title = around.rules.header_case == HeaderCase::Title;
+    let has_body = !http_body::Body::is_end_stream(&body);
     h1.sending = Some(Sending::new(head, body, title));
     // The server uses the header map of the response again for the client's next request.
     let (method, capacity) = (head.method.clone(), head.headers.len());
@@ -173,9 +202,18 @@ pub(super) fn send<'a>(
         } else if asks_for_login(head.status(), head.headers()) {
             h1.owner = Owner::client(around.client);
         }
-        let now = Instant::now();
+        let accepted = head.status().is_success();
+        if h1.sending.is_some()
+            && accepted
+            && reusable
+            && h1.broken.is_none()
+            && matches!(framing, head::Framing::Length(length) if length <= h1.unread.len() as u64)
+        {
+            Box::pin(h1.finish_request()).await;
+        }
+        let (now, refused) = (Instant::now(), has_body && !accepted);
         Ok(Sent::Answer(
-            head.map(|()| body::new(h1, framing, &around, now)),
+            head.map(|()| body::new(h1, framing, refused, &around, now)),
             now,
         ))
     }

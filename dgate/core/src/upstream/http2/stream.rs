@@ -65,7 +65,15 @@ pub(in crate::upstream) async fn send(
     });
     let response = match answered.await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) => {
+        Ok(Err(mut error)) => {
+            // A stream that a GOAWAY includes sees only the closed connection. The connection has the reason.
+            let mut now = Context::from_waker(std::task::Waker::noop());
+            if error.is_io()
+                && let Poll::Ready(Err(reason)) = place.0.send.poll_ready(&mut now)
+                && reason.reason() == Some(Reason::HTTP_1_1_REQUIRED)
+            {
+                error = reason;
+            }
             return Err(match refusal(&error) {
                 Some(refusal) => Failure::Refused(refusal, upload.again(), refused(error)),
                 None if !error.is_reset() && place.0.used.answered.load(Relaxed) => {

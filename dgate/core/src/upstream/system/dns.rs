@@ -6,6 +6,7 @@ use super::{Family, Heard};
 use crate::upstream::resolve::AGAIN_IN;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::ProtoError;
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RecordType};
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ const MISSING_DELAY: Duration = Duration::from_secs(1);
 
 /// Looks up a name and stores results in `name` as they arrive.
 pub(super) async fn look_up(machine: &Machine, host: &str, name: &super::Name) {
-    let parsed = Name::from_utf8(host);
+    let parsed = parse(host);
     if let Ok(parsed) = &parsed
         && let Some(heard) = in_hosts(machine, parsed)
     {
@@ -33,7 +34,7 @@ pub(super) async fn look_up(machine: &Machine, host: &str, name: &super::Name) {
                 let found = heard.iter().any(|h| matches!(h, Heard::Addresses(..)));
                 let failed = heard.iter().any(|h| matches!(h, Heard::Failed(_)));
                 // Earlier addresses are better than those of another search domain.
-                if found || failed && name.is_known() {
+                if found || name.keeps_addresses(&heard) {
                     return name.settles(heard);
                 }
                 if failed {
@@ -49,6 +50,11 @@ pub(super) async fn look_up(machine: &Machine, host: &str, name: &super::Name) {
         false => None,
     };
     name.settles(others.unwrap_or(last));
+}
+
+/// Parses a host name. Names of containers may contain underscores.
+fn parse(host: &str) -> Result<Name, ProtoError> {
+    Name::from_str_relaxed(host)
 }
 
 /// The addresses in the hosts file. If it has any, they apply to both families.
@@ -139,4 +145,16 @@ async fn elsewhere(host: &str) -> Option<[Heard; 2]> {
         }
     };
     Some([heard(v4), heard(v6)]).filter(|both| *both != [Heard::Nothing, Heard::Nothing])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_underscores_in_names() {
+        for host in ["shop_web_1", "my_host.test"] {
+            assert_eq!(parse(host).expect("a valid name").to_ascii(), host);
+        }
+    }
 }
