@@ -360,7 +360,7 @@ test("a signal cancels", async () => {
 test("options that are wrong reject", async () => {
   const reject = (options: any, text: string) => expect(gateway(options).fetch("/")).rejects.toThrow(text);
   await reject({ modules: [], other: 1 }, "unknown field `other`");
-  await reject({ modules: ["./none"] }, "there is no module `./none`");
+  await reject({ modules: ["./none"] }, "module `./none` not found");
   await reject({ modules: [{ source: "export const = 1" }] }, "1:14: ");
   await reject({ modules: [], route: { pathz: [] } }, "unknown field `pathz`");
 });
@@ -405,7 +405,7 @@ async fn dev_applies_saved_files_and_keeps_the_last_valid_version() {
         "m.ts",
         "import { text } from './lib';\nexport const requestHandler = () => text;\n",
     );
-    process.wait_for_line("m.ts:1:22: there is no module `lib`");
+    process.wait_for_line("m.ts:1:22: module `lib` not found");
     process.wait_for_line("1 | import { text } from './lib';");
     process.wait_for_line("dgate: rejected: revision 1 stays active");
     assert_eq!(get(process.addr(), "/m").await.text(), "one");

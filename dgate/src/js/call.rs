@@ -162,7 +162,9 @@ impl Call {
         let _ = self.exceeded.set(Limit::Fetches);
         Err(Exception::throw_type(
             ctx,
-            &format!("fetch: this invocation has made its {limit} fetches (limits.fetches)"),
+            &format!(
+                "fetch: this hook call has reached its limit of {limit} fetches (limits.fetches)"
+            ),
         ))
     }
 

@@ -18,6 +18,7 @@ use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
 use dgate_core::{Body, BoxFuture, Error, Exchange, Request, Response, Target};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri};
+use http_body::Body as _;
 use rquickjs::{Class, Ctx, Exception, Function, Object, Value};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +31,7 @@ struct Head {
     uri: Uri,
     headers: Arc<HeaderMap>,
     https: bool,
+    has_body: bool,
 }
 
 /// The slots of `isolation: request` for all hooks of a request, by group.
@@ -77,8 +79,9 @@ impl Told {
 }
 
 impl Head {
-    fn of(parts: &Parts, ctx: &Exchange) -> Self {
+    fn of(parts: &Parts, has_body: bool, ctx: &Exchange) -> Self {
         Self {
+            has_body,
             method: parts.method.clone(),
             uri: parts.uri.clone(),
             headers: Arc::new(parts.headers.clone()),
@@ -98,6 +101,7 @@ impl Head {
             headers: self.headers,
             https: self.https,
             body: None,
+            body_gone: self.has_body,
         }
     }
 }
@@ -443,7 +447,8 @@ impl Hooks for JsModule {
             let spare_headers = self.lenient().then(|| parts.headers.clone());
             if self.has(Hook::ErrorHandler) {
                 // If this hook fails, the module's own error handler runs and sees the original request.
-                ctx.vars().insert(Head::of(&parts, ctx));
+                ctx.vars()
+                    .insert(Head::of(&parts, !body.is_end_stream(), ctx));
             }
             let asked = Asked::of(&parts.method, &parts.headers);
             let (cell, spare) = Spare::of(body, Side::Request);
@@ -453,6 +458,7 @@ impl Hooks for JsModule {
                 headers: Arc::new(std::mem::take(&mut parts.headers)),
                 https: https(ctx, &parts.uri),
                 body: cell,
+                body_gone: false,
             };
             let modified = self
                 .invoke(
@@ -481,13 +487,17 @@ impl Hooks for JsModule {
             restore_if_match(&mut parts.headers);
         }
         if self.looks_back() {
-            ctx.vars().insert(Head::of(&parts, ctx));
+            ctx.vars()
+                .insert(Head::of(&parts, !body.is_end_stream(), ctx));
         }
         Ok(Request::from_parts(parts, body))
     }
 
     async fn fetch_upstream(&self, ctx: &Exchange, head: &Parts) -> Flow<Option<Target>> {
-        let seen = Head::of(head, ctx).seen();
+        let length = head.headers.get(http::header::CONTENT_LENGTH);
+        let has_body = length.is_some_and(|length| length != "0")
+            || head.headers.contains_key(http::header::TRANSFER_ENCODING);
+        let seen = Head::of(head, has_body, ctx).seen();
         let chosen = self
             .invoke(
                 ctx,
@@ -522,6 +532,7 @@ impl Hooks for JsModule {
             uri: parts.uri,
             headers: Arc::new(parts.headers),
             body,
+            body_gone: false,
         };
         let answer = self
             .invoke(

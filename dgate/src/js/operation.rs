@@ -42,6 +42,16 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    /// Whether the code that gets this data should not run on a worker.
+    pub(super) fn is_large(&self) -> bool {
+        let length = match self {
+            Self::Json(bytes) | Self::Buffer(bytes) | Self::Bytes(bytes) => bytes.len(),
+            Self::Text(text) => text.len(),
+            _ => 0,
+        };
+        length >= super::turns::LARGE
+    }
+
     /// Converts the result into a JavaScript value. Throws if the operation has failed.
     pub(super) fn value<'js>(self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
         match self {

@@ -154,8 +154,16 @@ impl Slot {
         let runtime = context.runtime();
         let clock = Clock::new();
         runtime.set_max_stack_size(STACK);
-        let watched = clock.clone();
-        runtime.set_interrupt_handler(Some(Box::new(move || watched.over())));
+        let trigger = Arc::new(Trigger::new(context.clone()));
+        let (watched, again) = (clock.clone(), Arc::downgrade(&trigger));
+        runtime.set_interrupt_handler(Some(Box::new(move || {
+            let over = watched.over();
+            // `new Promise` turns the interruption into a rejection, so the next step must be interrupted too.
+            if over && let Some(trigger) = again.upgrade() {
+                trigger.pull();
+            }
+            over
+        })));
         runtime.set_loader(Names(code.clone()), Codes(code.clone()));
         runtime.set_host_promise_rejection_tracker(Some(Box::new(
             |ctx, promise, reason, handled| {
@@ -170,7 +178,7 @@ impl Slot {
         )));
         COUNT.fetch_add(1, Relaxed);
         let slot = Self {
-            trigger: Arc::new(Trigger::new(context.clone())),
+            trigger,
             code: code.clone(),
             turns: Arc::default(),
             context,

@@ -74,3 +74,29 @@ async fn reading_its_own_bodies_gives_a_module_no_more_time() {
         ErrorKind::ModuleLimit
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn chunks_from_other_requests_start_the_limits_again() {
+    let source = "let listener;
+        export const requestHandler = (ctx) => {
+            if (ctx.request.method === 'GET') return new Response(new ReadableStream({ start(c) { listener = c; } }));
+            listener.enqueue(new TextEncoder().encode('x'));
+            return 'sent';
+        };";
+    let mut module = Module::new("default", "m", Language::JavaScript, source);
+    module.limits.wall = Some(Time::from_secs(120));
+    let module = JsModule::compile("m", &[module]).unwrap();
+    let call = async |method: &str| {
+        let request = http::Request::builder().method(method).body(Body::empty());
+        let ctx = Exchange::new(Client::default());
+        let response = module.request_handler(&ctx, request.unwrap()).await;
+        response.expect("a response").into_body()
+    };
+    let mut events = call("GET").await;
+    for _ in 0..5 {
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        drop(call("POST").await);
+        let chunk = events.frame().await.unwrap().unwrap();
+        assert_eq!(chunk.into_data().unwrap(), "x");
+    }
+}

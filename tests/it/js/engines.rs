@@ -20,11 +20,26 @@ async fn cpu_limit_holds_between_native_calls() {
 }
 
 #[tokio::test]
+async fn promises_do_not_outlast_the_cpu_limit() {
+    // The executor of a promise is interrupted in the middle. The loop around it must not go on.
+    let source = "const text = JSON.stringify('x'.repeat(4 << 20)); let begun = 0, ended = 0;
+        export const requestHandler = (ctx) => {
+            if (ctx.query.has('count')) return begun - ended;
+            for (let i = 0; i < 2000; i++) { begun++; new Promise((r) => { JSON.parse(text); r(); ended++; }); }
+        };";
+    let gateway = gateway(&[("m", source, json!({}))], None);
+    problem(&get(gateway.addr(), "/m/").await, 500, "module_limit");
+    let interrupted = get(gateway.addr(), "/m/?count").await.json();
+    assert!(interrupted.as_u64().unwrap() <= 1, "{interrupted}");
+}
+
+#[tokio::test]
 async fn long_computations_leave_the_worker_and_keep_their_globals() {
     // Computes until another module has run on the only worker.
     let long = "import * as cache from 'dgate/cache'; let n = 0;
         export const requestHandler = async (ctx) => {
             if (ctx.request.method === 'POST') await ctx.request.json();
+            if (ctx.request.method === 'PUT') await ctx.request.arrayBuffer();
             if (ctx.query.has('work')) for (let i = 0; i < 3e6; i++);
             if (ctx.query.has('spin')) { await cache.set('spins', true); while (await cache.get('spins')); }
             return ++n;
@@ -37,6 +52,7 @@ async fn long_computations_leave_the_worker_and_keep_their_globals() {
     let body = json!("x".repeat(1 << 20)).to_string();
     for (first, method, body, disconnects) in [
         ("", "POST", &*body, false),
+        ("", "PUT", &*body, false),
         ("work", "GET", "", false),
         ("work", "GET", "", true),
     ] {

@@ -412,3 +412,73 @@ async fn unfinished_uploads_share_the_memory_limit() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn later_hooks_cannot_send_an_upload_without_its_body() {
+    let upstream = TestUpstream::echo();
+    let code = "await fetch(url + '/copy', req)";
+    let hooks = [
+        ("responseModifier", code),
+        ("fetchUpstream", code),
+        (
+            "responseModifier",
+            "await fetch(new Request(url + '/copy', req.clone()))",
+        ),
+        ("responseModifier", "await fetch(new Request(req))"),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for n in 0..hooks.len() {
+        problem(
+            &send(&gateway, "POST", n, "", b"order").await,
+            500,
+            "module_error",
+        );
+    }
+    assert!(upstream.requests().iter().all(|seen| !seen.body.is_empty()));
+    assert_eq!(send(&gateway, "POST", 0, "", b"").await.status, 200);
+}
+
+#[tokio::test]
+async fn passes_on_the_body_of_a_get_request() {
+    let upstream = TestUpstream::with(|req| async move { http::Response::new(req.body.to_vec()) });
+    let hooks = [
+        ("requestModifier", "return new Request(url, req)"),
+        ("requestHandler", "return fetch(url, req)"),
+    ];
+    let gateway = gateway_of(&hooks, &upstream.url());
+    for n in 0..hooks.len() {
+        assert_eq!(send(&gateway, "GET", n, "", b"query").await.text(), "query");
+    }
+}
+
+#[tokio::test]
+async fn a_kept_response_is_never_sent_in_part() {
+    let source =
+        |response| format!("const kept = {response}; export const requestHandler = () => kept;");
+    let (text, redirect) = (
+        source("new Response('closed')"),
+        source("Response.redirect('http://h/next')"),
+    );
+    let gateway = gateway(
+        &[
+            ("text", &text, json!({})),
+            ("redirect", &redirect, json!({})),
+        ],
+        None,
+    );
+    assert_eq!(get(gateway.addr(), "/text/").await.text(), "closed");
+    problem(&get(gateway.addr(), "/text/").await, 500, "module_error");
+    for _ in 0..2 {
+        let answer = get(gateway.addr(), "/redirect/").await;
+        assert_eq!(answer.header("location"), Some("http://h/next"));
+    }
+}
+
+#[tokio::test]
+async fn a_response_above_the_memory_limit_is_not_the_fault_of_the_client() {
+    let upstream = TestUpstream::with(|_| async { http::Response::new(vec![b'x'; 16 << 20]) });
+    let source = "export const responseModifier = async (ctx) => { await ctx.response.text(); };";
+    let limits = json!({"limits": {"memory": "8MiB", "cpu": "5s"}});
+    let gateway = gateway(&[("m", source, limits)], Some(&upstream.url()));
+    problem(&get(gateway.addr(), "/m/").await, 500, "module_error");
+}

@@ -317,9 +317,10 @@ impl<'js> BodyCell<'js> {
                 let vm = vm(ctx)?;
                 let call = vm.call(ctx, "reading a body")?;
                 let budget = Budget::of(ctx, &vm);
-                let limit = match cursor.side() {
-                    Side::Request | Side::Handled => call.exchange().max_buffered_body(),
-                    _ => u64::MAX,
+                let upload = matches!(cursor.side(), Side::Request | Side::Handled);
+                let limit = match upload {
+                    true => call.exchange().max_buffered_body(),
+                    false => u64::MAX,
                 };
                 let owner = call.clone();
                 let mut work = Box::pin(async move {
@@ -327,7 +328,10 @@ impl<'js> BodyCell<'js> {
                         Ok(bytes) => outcome(how, bytes),
                         Err(error) => {
                             let fail = failed(&error);
-                            owner.errors.lock().push(error);
+                            // A response that is too large is an error of the module, not of the client.
+                            if upload || error.kind() != dgate_core::ErrorKind::BodyTooLarge {
+                                owner.errors.lock().push(error);
+                            }
                             Outcome::Fail(fail)
                         }
                     }
@@ -337,7 +341,11 @@ impl<'js> BodyCell<'js> {
                 if !self.is_aborted()?
                     && let Poll::Ready(outcome) = work.as_mut().poll(&mut now)
                 {
-                    return outcome.settled(ctx);
+                    return match outcome.is_large() {
+                        // The invocation leaves the worker for it.
+                        true => reading(ctx, &vm, &call, None, std::future::ready(outcome)),
+                        false => outcome.settled(ctx),
+                    };
                 }
                 reading(ctx, &vm, &call, self.signal.as_ref(), work)
             }
@@ -354,6 +362,11 @@ impl<'js> BodyCell<'js> {
                     .call((self.stream.clone(), how.word(), limit as f64))
             }
         }
+    }
+
+    /// Whether [`Self::take`] has moved its bytes out.
+    pub(super) fn was_sent(&self) -> bool {
+        self.used && self.is_null()
     }
 
     fn is_aborted(&self) -> Result<bool> {
@@ -470,7 +483,13 @@ impl<'js> OutBody<'js> {
                 let call = vm.call(ctx, "sending a stream")?;
                 let (channel, received) = Channel::new();
                 call.sends(channel.clone());
-                let sink = Class::instance(ctx.clone(), Sink { channel })?;
+                let sink = Class::instance(
+                    ctx.clone(),
+                    Sink {
+                        channel,
+                        owner: Arc::downgrade(&call),
+                    },
+                )?;
                 let glue = vm.glue.borrow();
                 let glue = glue.as_ref().ok_or(rquickjs::Error::Unknown)?;
                 let pumped: Value = glue.pump.call((stream, sink))?;

@@ -37,6 +37,9 @@ pub struct Request<'js> {
     /// Set for the client's request and for requests that are made from it.
     #[qjs(skip_trace)]
     client: Option<WeakExchange>,
+    /// See [`Incoming::body_gone`]. Such a request cannot be sent.
+    #[qjs(skip_trace)]
+    body_gone: bool,
 }
 
 /// How `fetch` handles redirects.
@@ -108,6 +111,8 @@ pub(crate) struct Incoming {
     pub(crate) https: bool,
     /// `None` if the body is empty or was already sent.
     pub(crate) body: Option<Cursor>,
+    /// Whether the request has a body that this hook cannot get.
+    pub(crate) body_gone: bool,
 }
 
 impl Incoming {
@@ -137,6 +142,7 @@ impl Incoming {
             // Redirects and their cookies are meant for the client.
             redirect: Redirect::Manual,
             client: Some(client),
+            body_gone: self.body_gone,
         }
     }
 }
@@ -164,6 +170,7 @@ impl<'js> Request<'js> {
             signal: None,
             redirect: Redirect::Follow,
             client: None,
+            body_gone: false,
         }
     }
 
@@ -199,6 +206,7 @@ impl<'js> Request<'js> {
                     signal: other.signal.clone(),
                     redirect: other.redirect,
                     client: other.client.clone(),
+                    body_gone: other.body_gone,
                 };
                 (made, true)
             }
@@ -215,6 +223,7 @@ impl<'js> Request<'js> {
                     signal: None,
                     redirect: Redirect::Follow,
                     client: None,
+                    body_gone: false,
                 };
                 (made, false)
             }
@@ -240,10 +249,12 @@ impl<'js> Request<'js> {
                 }
             };
         }
-        if let Some(model) = init.and_then(Class::<Request>::from_object) {
+        let model = init.and_then(Class::<Request>::from_object);
+        if let Some(model) = &model {
             // The getter would create a signal, which most modules never use.
             let model = model.try_borrow()?;
             (request.signal, request.client) = (model.signal.clone(), model.client.clone());
+            request.body_gone |= model.body_gone;
         } else if let Some(signal) = field("signal")? {
             request.signal = match signal.as_object() {
                 None if signal.is_null() => None,
@@ -254,7 +265,8 @@ impl<'js> Request<'js> {
         let body = field("body")?.filter(|b| !b.is_null());
         let bodiless = matches!(request.method, Method::GET | Method::HEAD);
         match body {
-            Some(_) if bodiless => {
+            // Clients of search engines send GET requests with a body.
+            Some(_) if bodiless && model.is_none() => {
                 return Err(Exception::throw_type(
                     ctx,
                     "a GET or HEAD request has no body",
@@ -262,7 +274,7 @@ impl<'js> Request<'js> {
             }
             Some(value) => {
                 let (body, kind) = BodyCell::init(ctx, &value)?;
-                request.body = body;
+                (request.body, request.body_gone) = (body, false);
                 if let Some(kind) = kind {
                     request.headers.default(CONTENT_TYPE, kind);
                 }
@@ -388,6 +400,10 @@ impl<'js> Request<'js> {
                 })?
             }
         };
+        if self.body_gone && !matches!(self.method, Method::GET | Method::HEAD) {
+            let message = "fetch: this hook cannot send the request body: use requestModifier or requestHandler";
+            return Err(Exception::throw_type(ctx, message));
+        }
         let mut headers = self.headers.take(false);
         let upgrade = self.client.take().zip(headers.get(UPGRADE).cloned());
         unframe(&mut headers);
@@ -527,6 +543,7 @@ impl<'js> Request<'js> {
             body: self.body.tee(&ctx)?,
             signal: self.signal.clone(),
             client: self.client.clone(),
+            body_gone: self.body_gone,
             redirect: self.redirect,
         })
     }

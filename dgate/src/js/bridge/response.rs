@@ -138,7 +138,11 @@ impl<'js> Response<'js> {
             ));
         }
         let status = self.checked_status(ctx)?;
-        let keep = keep || self.body.is_made_later();
+        if self.body.was_sent() {
+            return Err(Exception::throw_type(ctx, super::body::GONE));
+        }
+        // A response without a body can be sent any number of times.
+        let keep = keep || self.body.is_made_later() || self.body.is_null();
         let body = self.body.take(ctx)?;
         message::response(ctx, vm, asked, status, self.headers.take(keep), body)
     }

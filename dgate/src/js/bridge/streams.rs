@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rquickjs::class::Trace;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 /// The native body of a `ReadableStream`.
@@ -132,6 +132,19 @@ impl<'js> StreamSource<'js> {
 pub struct Sink {
     #[qjs(skip_trace)]
     pub(super) channel: Arc<Channel>,
+    /// The invocation that sends the stream. Other requests may add its chunks.
+    #[qjs(skip_trace)]
+    pub(super) owner: Weak<Call>,
+}
+
+/// Starts the limits of a stream's owner again. `current` is the id of the invocation that has added the chunk.
+fn renew(owner: &Weak<Call>, current: Option<u64>) {
+    if let Some(owner) = owner.upgrade() {
+        owner.chunk_passed();
+        if current != Some(owner.id) {
+            owner.waker.wake();
+        }
+    }
 }
 
 #[rquickjs::methods]
@@ -149,20 +162,20 @@ impl Sink {
         let (channel, mut chunk) = (self.channel.clone(), Some(Bytes::from(bytes)));
         let mut now = Context::from_waker(Waker::noop());
         if let Poll::Ready(wanted) = channel.poll_send(&mut now, &mut chunk) {
-            if wanted
-                && counts
-                && let Some(call) = &*vm.current.borrow()
-            {
-                call.chunk_passed();
+            if wanted && counts {
+                renew(
+                    &self.owner,
+                    vm.current.borrow().as_ref().map(|call| call.id),
+                );
             }
             return Ok(Value::new_bool(ctx.clone(), wanted));
         }
         let call = vm.call(&ctx, "sending a stream")?;
-        let owner = call.clone();
+        let (owner, current) = (self.owner.clone(), call.id);
         let work = async move {
             let wanted = poll_fn(|cx| channel.poll_send(cx, &mut chunk)).await;
             if wanted && counts {
-                owner.chunk_passed();
+                renew(&owner, Some(current));
             }
             Outcome::Bool(wanted)
         };

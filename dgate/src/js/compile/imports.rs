@@ -96,7 +96,7 @@ fn not_found(specifier: &str, all: &All) -> String {
             let near = near.map_or(String::new(), |(_, known)| {
                 format!(": did you mean `./{known}`?")
             });
-            format!("there is no module `{name}` in this namespace{near}")
+            format!("module `{name}` not found in this namespace{near}")
         }
         None if specifier == lib::TEST => {
             "`dgate/test` is for tests: files *.test.ts that `dgate module test` runs".to_owned()

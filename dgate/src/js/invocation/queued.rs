@@ -1,9 +1,8 @@
 //! Entries that wait for their turn, and run on another thread if they are expected to be long. [`turns`] decides that.
 
 use super::{Convert, Invocation, Stage, Start};
-use crate::js::operation::Outcome;
 use crate::js::slot::Failure;
-use crate::js::turns::{self, LARGE, Turn};
+use crate::js::turns::{self, Turn};
 use crate::js::vm::Vm;
 use dgate_core::upstream::{enter_worker, worker};
 use rquickjs::{Ctx, Value};
@@ -38,12 +37,7 @@ impl Invocation {
 
     /// Whether the next entry leaves this thread because of the size of its data.
     pub(super) fn brings_much(&self) -> bool {
-        let large = |(_, outcome): &(u64, Outcome)| match outcome {
-            Outcome::Json(bytes) => bytes.len() >= LARGE,
-            Outcome::Text(text) => text.len() >= LARGE,
-            _ => false,
-        };
-        self.ended.iter().any(large) && turns::on_worker()
+        self.ended.iter().any(|(_, outcome)| outcome.is_large()) && turns::on_worker()
     }
 
     async fn with_turn<R: Send + 'static>(

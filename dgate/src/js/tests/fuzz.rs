@@ -81,6 +81,7 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
         headers: Arc::new(headers()),
         https: false,
         body: body(),
+        body_gone: false,
     };
     let response = JsResponse::given(http::StatusCode::OK, headers(), body());
     let response = Class::instance(ctx.clone(), response)?;
