@@ -197,6 +197,24 @@ async fn only_trusted_proxies_change_address_and_prefix() {
 }
 
 #[tokio::test]
+async fn redirects_keep_the_port_that_a_trusted_proxy_reports() {
+    let upstream = obedient();
+    let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
+    for (port, expected) in [
+        (8443, "https://shop.test:8443/a"),
+        (443, "https://shop.test/a"),
+    ] {
+        let lines = format!(
+            "X-Forwarded-Proto: https\r\nX-Forwarded-Port: {port}\r\nX-Reply: location: {}/a\r\n",
+            upstream.url()
+        );
+        let answer = visit(gateway.addr(), &lines).await;
+        assert_eq!(answer.header("location"), Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn redirects_do_not_use_an_invalid_forwarded_host() {
     let upstream = obedient();
     let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});

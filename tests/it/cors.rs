@@ -93,6 +93,7 @@ async fn preflights_use_the_route_of_the_request() {
         "routes": [
             {"name": "v2", "paths": ["/orders"], "headers": {"X-Version": "2"}, "plugins": plugins},
             {"name": "v1", "paths": ["/orders"], "plugins": [mock]},
+            {"name": "v0", "paths": ["/orders"], "headers": {"X-Version": "0"}, "plugins": [mock]},
             {"name": "beta", "paths": ["/beta"], "headers": {"Cookie": "/beta/"}, "plugins": plugins},
             {"name": "put", "paths": ["/items"], "methods": ["PUT"], "plugins": plugins},
             {"name": "get", "paths": ["/items"], "methods": ["GET"], "plugins": [mock]},
@@ -120,8 +121,10 @@ async fn errors_without_a_route_have_cors_headers() {
         "namespaces": [{"name": "default", "plugins": [cors(APP)]}],
         "routes": [route],
     }));
+    let cookies = format!("Cookie: {}\r\n", "x".repeat(66_000));
     for (method, path, lines, status) in [
         ("POST", "/files", "Content-Length: 2000\r\n", 413),
+        ("POST", "/files", &cookies, 431),
         ("GET", "/files", "", 405),
         ("GET", "/none", "", 404),
         ("GET", "/x/..;/y", "", 400),

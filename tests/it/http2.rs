@@ -397,3 +397,35 @@ async fn separate_cookie_lines_count_as_one_header() {
     }
     assert_eq!(sender.send_request(request).await.unwrap().status(), 431);
 }
+
+#[tokio::test]
+async fn forwards_the_request_of_a_client_that_closes_at_once() {
+    let upstream = TestUpstream::echo();
+    let gateway = to(upstream.url(), "http1");
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        let head = [0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream];
+        [&head[..], payload].concat()
+    };
+    for _ in 0..10 {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(
+            [
+                &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..],
+                &frame(4, 0, 0, &[]),
+            ]
+            .concat(),
+        )
+        .await;
+        conn.read_exact(9).await;
+        // `POST http://h/`, and its body.
+        let head = frame(1, 4, 1, &[0x83, 0x86, 0x84, 0x41, 1, b'h']);
+        conn.send([head, frame(0, 1, 1, b"beacon")].concat()).await;
+        conn.finish().await;
+        conn.read_to_close().await;
+    }
+    poll_until(DEADLINE, "all requests", async || {
+        let requests = upstream.requests();
+        requests.iter().filter(|r| r.body == b"beacon"[..]).count() == 10
+    })
+    .await;
+}

@@ -187,3 +187,33 @@ async fn accepts_characters_that_clients_do_not_encode() {
         assert_eq!(taken(&gateway, sent).await, expected);
     }
 }
+
+#[tokio::test]
+async fn public_routes_do_not_lead_into_a_protected_default_route() {
+    let (_upstream, gateway) = world(
+        "",
+        json!([
+            closed("all", "/**"),
+            {"name": "public", "paths": ["/public/**", "/health", "/img/{name}", "/{name}.js", "/{lang}/docs"]},
+        ]),
+    );
+    for target in [
+        "/admin/../public/x",
+        "/admin/users/../../health",
+        "/img/..%2Fsecret",
+        "/img/%2e%2e%2fadmin%2fusers",
+        "/img/..%5Csecret",
+        "/admin;.js",
+        "/admin;.js?a=b",
+    ] {
+        assert_eq!(taken(&gateway, target).await, 400, "{target}");
+    }
+    for target in [
+        "/public/a/../b",
+        "/img/group%2Fname",
+        "/img/a.png;id=1",
+        "/en/docs",
+    ] {
+        assert_eq!(taken(&gateway, target).await, target);
+    }
+}

@@ -45,6 +45,10 @@ pub(super) type Tls = std::convert::Infallible;
 #[derive(Clone, Copy)]
 pub(super) struct Peer(pub(super) SocketAddr);
 
+/// How long a client may leave a response unread.
+#[cfg(target_os = "linux")]
+const UNREAD: Duration = Duration::from_secs(60);
+
 /// Serves connections until the future is dropped. Open connections then finish their responses and close.
 pub(super) async fn serve(listener: TcpListener, tls: Option<Tls>, app: Router) {
     #[cfg(feature = "tls")]
@@ -73,6 +77,8 @@ pub(super) async fn serve(listener: TcpListener, tls: Option<Tls>, app: Router) 
         };
         // Detects clients that have disappeared while they follow the log.
         let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE);
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD));
         let (tls, app, closed) = (tls.clone(), app.clone(), closed.clone());
         tokio::spawn(async move {
             connection(stream, peer, tls, app, closed).await;

@@ -104,8 +104,9 @@ pub(super) fn client(
     if let (false, Some(host)) = (known(headers, HOST), host) {
         headers.insert(HOST, host.clone());
     }
+    let has_port = known(headers, PORT);
     match conn {
-        _ if known(headers, PORT) => {}
+        _ if has_port => {}
         // The port of this listener belongs to the proxy's connection and not to the client's.
         _ if settled => drop(headers.insert(PORT, port_of(headers, host))),
         Some(conn) => drop(headers.insert(PORT, conn.forwarded_port().clone())),
@@ -113,7 +114,8 @@ pub(super) fn client(
     }
     client.address = match told && trusted {
         // With an empty host in a redirect, browsers would take the start of the path as the host.
-        true => reported_address(headers).filter(|address| valid_host(address.host.as_bytes())),
+        true => reported_address(headers, has_port)
+            .filter(|address| valid_host(address.host.as_bytes())),
         false => host.map(|host| PublicAddress::new(client.tls.is_some(), host.clone())),
     };
     if let Some(address) = &mut client.address {

@@ -25,7 +25,7 @@ pub(crate) use storage::open as open_storage;
 use crate::control::Control;
 use crate::server::ConnInfo;
 use crate::snapshot::extractors::add_connect_info;
-use crate::snapshot::{Current, Routed, Site};
+use crate::snapshot::{Current, Resolved, Site};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dgate_core::body::boxed;
@@ -134,7 +134,9 @@ impl DGate {
         let record = trace::Record::new(ctx.clone(), &req)
             .expose_module_errors(settings.expose_module_errors);
         let work = match sound {
-            Err(error) => Err(error),
+            Err(error) => edge
+                .refuse(error, &req, host.as_ref())
+                .and_then(|pipeline| catch_panic(|| pipeline.answer_in(ctx, req))),
             Ok(()) => {
                 ctx.adopt_upgrade(&mut req);
                 settings.limit_buffering(&ctx);
@@ -204,6 +206,25 @@ impl Future for Handling {
 }
 
 impl Edge {
+    /// Responds to a head that is too large through the `cors` of its route, so that a page can read the status.
+    #[cold]
+    fn refuse(
+        &self,
+        error: Error,
+        req: &Request,
+        host: Option<&HeaderValue>,
+    ) -> Result<Pipeline, Error> {
+        let large = matches!(
+            error.kind(),
+            ErrorKind::HeadersTooLarge | ErrorKind::UriTooLong
+        );
+        let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
+        match self.snapshot.load().site(host) {
+            Some(site) if large => site.refuse_request(error, req),
+            _ => Err(error),
+        }
+    }
+
     /// Finds the route and limits the body to the route's own limit, or to `max_body`.
     fn routed(
         &self,
@@ -222,12 +243,12 @@ impl Edge {
             return Ok(redirect);
         }
         let routed = match site.map(|site| (site, snapshot.split(site))) {
-            None => Ok(Routed::NotFound),
+            None => Ok(Resolved::NotFound),
             Some((site, None)) => site.resolve(ctx, req),
             Some((site, Some(split))) => split.resolve(site, ctx, req, max_body),
         };
         let error = match routed {
-            Ok(Routed::Route(route, params)) => {
+            Ok(Resolved::Route(route, params)) => {
                 ctx.set_route(route.info.clone(), params);
                 return match route.max_body.or(max_body) {
                     Some(limit) => match route.limit_body(req, limit) {
@@ -237,7 +258,7 @@ impl Edge {
                     None => Ok(route.pipeline.clone()),
                 };
             }
-            Ok(Routed::MethodNotAllowed(methods)) => {
+            Ok(Resolved::MethodNotAllowed(methods)) => {
                 let allow = methods.allow_header();
                 let error = Error::new(ErrorKind::MethodNotAllowed)
                     .with_detail(format!("this path takes {allow}"));
@@ -246,7 +267,7 @@ impl Edge {
                     Err(_) => error,
                 }
             }
-            Ok(Routed::NotFound) => Error::new(ErrorKind::NoRoute).with_detail(format!(
+            Ok(Resolved::NotFound) => Error::new(ErrorKind::NoRoute).with_detail(format!(
                 "no route matches {} {}",
                 req.method(),
                 req.uri().path()

@@ -34,6 +34,13 @@ pub(super) fn tells_origin(name: &HeaderName) -> bool {
             "x-appengine-user-ip",
             "x-azure-clientip",
             "x-azure-socketip",
+            "x-true-client-ip",
+            "x-proxyuser-ip",
+            "x-original-for",
+            "x-original-proto",
+            "x-nf-client-connection-ip",
+            "x-vercel-forwarded-for",
+            "x-arr-ssl",
             "x-scheme",
             "x-url-scheme",
         ],
@@ -146,11 +153,19 @@ pub(super) fn port_of(headers: &HeaderMap, host: Option<&HeaderValue>) -> Header
     }
 }
 
-/// The address that the client asked for, according to a trusted proxy.
-pub(super) fn reported_address(headers: &HeaderMap) -> Option<PublicAddress> {
+/// The address that the client asked for, according to a trusted proxy. `has_port`: [`PORT`] is from that proxy.
+pub(super) fn reported_address(headers: &HeaderMap, has_port: bool) -> Option<PublicAddress> {
     let https = headers.get(PROTO).is_some_and(|proto| proto == "https");
     let host = headers.get(HOST)?.to_str().ok()?.split(',').next()?.trim();
-    let mut address = PublicAddress::new(https, HeaderValue::from_str(host).ok()?);
+    let port = headers.get(PORT).filter(|_| has_port);
+    let port = port.and_then(|port| port.to_str().ok()?.parse::<u16>().ok());
+    let host = match port.filter(|port| ![80, 443].contains(port)) {
+        Some(port) if Authority::try_from(host).is_ok_and(|host| host.port().is_none()) => {
+            HeaderValue::try_from(format!("{host}:{port}"))
+        }
+        _ => HeaderValue::from_str(host),
+    };
+    let mut address = PublicAddress::new(https, host.ok()?);
     let prefix = headers
         .get("x-forwarded-prefix")
         .and_then(|p| p.to_str().ok());

@@ -42,7 +42,7 @@ fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
     let sealer = Sealer::load(key_file.as_deref(), variable.as_deref(), &path)
         .map_err(|e| failed(e.to_string()))?;
     if let Some(made) = sealer.made() {
-        tracing::info!(path = %made.display(), "made a key for sensitive fields: keep a copy of it elsewhere");
+        tracing::info!(path = %made.display(), "created an encryption key for sensitive fields: keep a copy of it elsewhere");
     }
     let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
         .map_err(|e| failed(format!("storage {}: {e}", path.display())))?;

@@ -166,7 +166,7 @@ where
     let mut pause = PAUSE;
     let mut take = |stream: TcpStream, peer: SocketAddr| {
         let Some(permit) = bounds.admit(peer.ip().to_canonical()) else {
-            tracing::debug!(%peer, "too many connections of one client");
+            tracing::debug!(%peer, "too many connections from one client");
             return;
         };
         let local = if bound.ip().is_unspecified() {

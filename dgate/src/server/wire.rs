@@ -67,6 +67,8 @@ pub(super) struct Wire<S> {
     /// Has been read, but hyper has not seen it yet.
     ahead: Bytes,
     eof: bool,
+    /// HTTP/2: the number of requests when the end of the stream was last held back.
+    eof_at: Option<u32>,
     refused: Option<StatusCode>,
     /// The position of the next byte in a request line.
     line: Line,
@@ -83,6 +85,7 @@ impl<S> Wire<S> {
             info,
             ahead: Bytes::new(),
             eof: false,
+            eof_at: None,
             refused: None,
             line: Line::Over,
             begun: 0,
@@ -283,8 +286,16 @@ impl<S: Transport> AsyncRead for Wire<S> {
             if read.is_pending() && this.info.state.phase() == Phase::Tunnel {
                 this.watch_tunnel(cx)?;
             }
-            ready!(read)?;
+            let read = ready!(read);
             if buf.filled().len() == before {
+                // At the end of the stream, h2 drops the requests that it has not handed out yet.
+                let (state, requests) = (&this.info.state, this.info.state.requests());
+                if state.phase() == Phase::Http2 && this.eof_at.replace(requests) != Some(requests)
+                {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                read?;
                 this.eof = true;
                 return Poll::Ready(Ok(()));
             }

@@ -11,7 +11,7 @@
 //! Most paths are [plain](path::is_plain) and need no check.
 
 use super::router::{Lookup, Match};
-use super::{Route, Table, path};
+use super::{CompiledRoute, Table, path};
 use crate::resource::pattern::reading::{self, SLASH};
 use crate::resource::{Spec, Stored};
 use dgate_core::{Error, ErrorKind};
@@ -63,7 +63,7 @@ pub(super) fn refused(detail: &str, reason: String) -> Error {
 }
 
 /// The reason when another reading of the path leads to another route.
-fn leads_to(other: &Route, read: &str) -> String {
+fn leads_to(other: &CompiledRoute, read: &str) -> String {
     let info = &other.info;
     format!(
         "some servers read `{read}`, which goes to route `{}` in namespace `{}`",
@@ -79,13 +79,13 @@ pub(super) fn judge(
     table: &Table,
     sent: &str,
     lookup: &Lookup<'_>,
-    found: &Match<'_, '_, Arc<Route>>,
+    found: &Match<'_, '_, Arc<CompiledRoute>>,
 ) -> Result<Option<Dots>, Error> {
-    let own = |other: &Arc<Route>| Arc::ptr_eq(other, found.value);
+    let own = |other: &Arc<CompiledRoute>| Arc::ptr_eq(other, found.value);
     // A wider route that also matches the original path does not protect more, because the found route was intended to
-    // be more specific.
-    let wider = |other: &Arc<Route>| {
-        let is = |m: &super::matcher::Matchers, value: &Arc<Route>| {
+    // be more specific. This does not apply to dot segments and `;`, which can remove the specific part.
+    let wider = |other: &Arc<CompiledRoute>| {
+        let is = |m: &super::matcher::Matchers, value: &Arc<CompiledRoute>| {
             Arc::ptr_eq(value, other) && m.matches(lookup.headers, lookup.query)
         };
         table.router.search(lookup.method, lookup.path, is).is_ok()
@@ -96,9 +96,7 @@ pub(super) fn judge(
         let literal = reading::literal(sent);
         dots = Some(match taker(&literal) {
             None => Dots::Resolved,
-            Some(other) if own(other) || wider(other) || other.adds_nothing_to(found.value) => {
-                Dots::Named
-            }
+            Some(other) if own(other) || other.adds_nothing_to(found.value) => Dots::Named,
             Some(other) => {
                 let reason = leads_to(other, &literal);
                 return Err(refused("send it without `.` and `..` segments", reason));
@@ -118,7 +116,10 @@ pub(super) fn judge(
                 format!("some servers read `{}`, which matches no route", read.path)
             }
             None => continue,
-            Some(other) if own(other) || wider(other) => continue,
+            Some(taker) if own(taker) => continue,
+            Some(taker) if !read.dots && other & reading::PARAMETERS == 0 && wider(taker) => {
+                continue;
+            }
             Some(taker) if other == SLASH && found.rest.is_some() => leads_to(taker, &read.path),
             Some(taker) if taker.adds_nothing_to(found.value) => continue,
             Some(taker) => leads_to(taker, &read.path),
@@ -129,7 +130,7 @@ pub(super) fn judge(
     Ok(dots)
 }
 
-impl Route {
+impl CompiledRoute {
     fn adds_nothing_to(&self, other: &Self) -> bool {
         match (&self.guards, &other.guards) {
             (Some(own), Some(others)) => own.add_nothing_to(others),

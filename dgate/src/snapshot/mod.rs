@@ -29,7 +29,7 @@ use router::{Lookup, Match, Methods, Router};
 use split::Split;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The compiled configuration of one revision, in which requests find their routes. The default has no routes.
 #[derive(Default)]
@@ -58,13 +58,13 @@ pub struct Site {
 
 /// The routes of a namespace.
 struct Table {
-    router: Router<Arc<Route>>,
-    routes: Vec<Arc<Route>>,
+    router: Router<Arc<CompiledRoute>>,
+    routes: Vec<Arc<CompiledRoute>>,
     /// The plugins that decide alone, of the namespace or global, for errors of requests without a route.
     first: Vec<Plugged>,
 }
 
-/// A compiled route.
+/// A compiled route, as programs see it.
 pub struct Route {
     /// The part for hooks and logs.
     pub info: Arc<RouteInfo>,
@@ -72,6 +72,15 @@ pub struct Route {
     pub pipeline: Pipeline,
     /// Maximum size of a request body. `None`: the gateway's limit applies.
     pub max_body: Option<u64>,
+}
+
+/// A [`Route`] with the parts that only the gateway needs.
+pub(crate) struct CompiledRoute {
+    pub(crate) info: Arc<RouteInfo>,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) max_body: Option<u64>,
+    /// Created when a program asks for it.
+    public: OnceLock<Arc<Route>>,
     /// The plugins that decide alone. They are the outermost part of the stack.
     first: Vec<Plugged>,
     /// The prefixes that `strip_path` removes. All have the same number of segments.
@@ -81,7 +90,18 @@ pub struct Route {
     parts: stack::Parts,
 }
 
-impl Route {
+impl CompiledRoute {
+    fn public(&self) -> Arc<Route> {
+        let public = self.public.get_or_init(|| {
+            Arc::new(Route {
+                info: self.info.clone(),
+                pipeline: self.pipeline.clone(),
+                max_body: self.max_body,
+            })
+        });
+        public.clone()
+    }
+
     /// Limits a request body. The error names the field that applies to this route.
     pub(crate) fn limit_body(&self, req: &mut Request, limit: u64) -> Result<(), Error> {
         let field = match self.info.max_body {
@@ -104,6 +124,13 @@ pub enum Routed {
     /// A route matches the path, but not the method.
     MethodNotAllowed(Methods),
     /// No route matches.
+    NotFound,
+}
+
+/// [`Routed`] with a [`CompiledRoute`].
+pub(crate) enum Resolved {
+    Route(Arc<CompiledRoute>, Params),
+    MethodNotAllowed(Methods),
     NotFound,
 }
 
@@ -181,10 +208,22 @@ impl Site {
         stack::refuse(&self.table.first, error)
     }
 
+    /// Like [`refuse`](Self::refuse), but with the plugins of the request's route if it has one.
+    pub(crate) fn refuse_request(&self, error: Error, req: &Request) -> Result<Pipeline, Error> {
+        match self.table.route_of(req) {
+            Some(route) => route.refuse(error),
+            None => self.refuse(error),
+        }
+    }
+
     /// Finds the route of a request. Ambiguous paths have none.
     pub fn route(&self, req: &mut Request) -> Routed {
         let ctx = Exchange::ensure(req);
-        self.resolve(&ctx, req).unwrap_or(Routed::NotFound)
+        match self.resolve(&ctx, req) {
+            Ok(Resolved::Route(route, params)) => Routed::Route(route.public(), params),
+            Ok(Resolved::MethodNotAllowed(methods)) => Routed::MethodNotAllowed(methods),
+            Ok(Resolved::NotFound) | Err(_) => Routed::NotFound,
+        }
     }
 
     /// Finds the route of a request. Hooks see a path with dot segments in its normalised form, and the exchange stores
@@ -192,7 +231,7 @@ impl Site {
     ///
     /// # Errors
     /// The path is ambiguous, and one interpretation leads to a protected route.
-    pub(crate) fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Routed, Error> {
+    pub(crate) fn resolve(&self, ctx: &Exchange, req: &mut Request) -> Result<Resolved, Error> {
         let found = self.look(ctx, req);
         let (routed, seen) = found.inspect_err(|error| {
             // At this level, since the client does not learn which other route is meant.
@@ -211,7 +250,7 @@ impl Site {
     }
 
     /// Like [`resolve`](Self::resolve), but also returns the path for hooks if it differs from that of the request.
-    fn look(&self, ctx: &Exchange, req: &Request) -> Result<(Routed, Option<String>), Error> {
+    fn look(&self, ctx: &Exchange, req: &Request) -> Result<(Resolved, Option<String>), Error> {
         let sent = req.uri().path();
         let plain = path::is_plain(sent);
         let normal = match plain {
@@ -228,8 +267,8 @@ impl Site {
             Some(found) => found,
             None => match self.table.find(&lookup, lookup.path) {
                 Ok(found) => found,
-                Err(allow) if allow.is_empty() => return Ok((Routed::NotFound, None)),
-                Err(allow) => return Ok((Routed::MethodNotAllowed(allow), None)),
+                Err(allow) if allow.is_empty() => return Ok((Resolved::NotFound, None)),
+                Err(allow) => return Ok((Resolved::MethodNotAllowed(allow), None)),
             },
         };
         let dots = match plain {
@@ -241,13 +280,13 @@ impl Site {
         let params = params
             .map(|(name, text)| ((*name).to_owned(), path::decode(text).into_owned()))
             .collect();
-        Ok((Routed::Route(found.value.clone(), params), seen))
+        Ok((Resolved::Route(found.value.clone(), params), seen))
     }
 }
 
 impl Table {
     /// The route of a request, without the checks for ambiguous paths.
-    fn route_of(&self, req: &Request) -> Option<&Arc<Route>> {
+    fn route_of(&self, req: &Request) -> Option<&Arc<CompiledRoute>> {
         let normal = match req.uri().path() {
             plain if path::is_plain(plain) => Cow::Borrowed(plain),
             other => path::normalize(other),
@@ -264,29 +303,35 @@ impl Table {
         &'t self,
         request: &Lookup<'_>,
         path: &'p str,
-    ) -> Result<Match<'t, 'p, Arc<Route>>, Methods> {
+    ) -> Result<Match<'t, 'p, Arc<CompiledRoute>>, Methods> {
         let admitted = |m: &matcher::Matchers, _: &_| m.matches(request.headers, request.query);
         self.router.search(request.method, path, admitted)
     }
 
     /// The route for a CORS preflight, if a plugin of that route responds. It is the route of the later request, of
     /// which only the method and the names of headers are known.
-    fn preflight<'t, 'p>(&'t self, lookup: &Lookup<'p>) -> Option<Match<'t, 'p, Arc<Route>>> {
+    fn preflight<'t, 'p>(
+        &'t self,
+        lookup: &Lookup<'p>,
+    ) -> Option<Match<'t, 'p, Arc<CompiledRoute>>> {
         if lookup.method != Method::OPTIONS || !lookup.headers.contains_key(header::ORIGIN) {
             return None;
         }
         let method = lookup.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = Method::from_bytes(method.as_bytes()).ok()?;
         let mut found = [true, false].into_iter().filter_map(|certain| {
-            let admitted =
-                |m: &matcher::Matchers, _: &_| m.may_match(lookup.headers, lookup.query, certain);
+            // A route that only may match must not hide another one that responds to the preflight.
+            let admitted = |m: &matcher::Matchers, route: &Arc<CompiledRoute>| {
+                m.may_match(lookup.headers, lookup.query, certain)
+                    && (!route.first.is_empty() || m.matches(lookup.headers, lookup.query))
+            };
             self.router.search(&method, lookup.path, admitted).ok()
         });
         found.next().filter(|found| !found.value.first.is_empty())
     }
 }
 
-impl Route {
+impl CompiledRoute {
     /// The path for hooks if it differs from the `sent` one: without dot segments, and with the prefix for `strip_path`
     /// as declared.
     fn spell(

@@ -11,12 +11,13 @@ use std::path::Path;
 /// The permission bits for users that are neither the owner nor in the group.
 pub(super) const OTHERS: u32 = 0o007;
 
-/// Gives a file to the owner of its folder, if this process may do that. For root it is necessary.
+/// Gives a file to the owner of its folder, if this process may do that. For root it is necessary. A folder of root,
+/// such as a volume, does not show who runs the gateway, so its files keep their owner.
 pub(super) fn give_to_owner(path: &Path) {
     let folder = path.parent().filter(|parent| *parent != Path::new(""));
     let folder = fs::metadata(folder.unwrap_or(Path::new(".")));
     if let (Ok(folder), Ok(file)) = (folder, fs::symlink_metadata(path))
-        && folder.uid() != file.uid()
+        && ![0, file.uid()].contains(&folder.uid())
     {
         let _ = lchown(path, Some(folder.uid()), Some(folder.gid()));
     }
@@ -40,9 +41,15 @@ pub(super) fn make_alike(new: &File, old: &Metadata) -> io::Result<()> {
 /// to give a pod access to its volumes (`fsGroup`).
 #[cfg(feature = "sled")]
 pub(super) fn close_to_others(path: &Path) -> io::Result<()> {
-    let mode = fs::metadata(path)?.mode() & 0o7777;
+    let folder = fs::metadata(path)?;
+    let mode = folder.mode() & 0o7777;
+    let is_other =
+        |state: Metadata| ![0, folder.uid()].contains(&state.uid()) && state.gid() != folder.gid();
     match mode & OTHERS {
         0 => Ok(()),
+        _ if fs::metadata(path.join("state")).is_ok_and(is_other) => Err(io::Error::other(
+            "the user of the gateway does not own it, and would lose its access",
+        )),
         _ => fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)),
     }
 }
@@ -52,7 +59,7 @@ pub(super) fn close_to_others(path: &Path) -> io::Result<()> {
 pub(super) fn settle(path: &Path) {
     // Lists the names explicitly, because the folder may contain other files.
     const IGNORED: &str = "# Made by DGate: what it stores, and the key that opens it.\n\
-                           /.gitignore\n/DAMAGED\n/lock\n/next\n/secret.key*\n/state/\n/state.damaged-*\n";
+                           /.gitignore\n/DAMAGED\n/lock\n/next\n/secret.key*\n/snapshot\n/snapshot.*\n/state/\n/state.damaged-*\n";
     let ignore = path.join(".gitignore");
     if let Ok(mut file) = File::create_new(&ignore) {
         let _ = io::Write::write_all(&mut file, IGNORED.as_bytes());

@@ -51,6 +51,7 @@ async fn request_handlers_answer_after_all_layers_whatever_ends_the_stack() {
         Pipeline::new(Router::new().fallback(async || "end")),
         Pipeline::new(service),
         Pipeline::new(upstream.clone()),
+        Pipeline::new(get(async || "end").with_state(upstream.clone())),
         Pipeline::end(get(async || "end").with_state(upstream.clone())),
     ];
     let boxed = ends.map(|end| end.layer(modifier.clone()).layer(hook()));

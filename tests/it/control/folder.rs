@@ -73,6 +73,8 @@ async fn excludes_all_files_from_git() {
         assert!(done.status.success(), "{done:?}");
         String::from_utf8(done.stdout).unwrap()
     };
+    // The file of a cluster.
+    process.place().write("data/snapshot", "");
     git(&["init", "-q"]);
     git(&["add", "."]);
     assert_eq!(git(&["ls-files", "data"]), "");
@@ -106,5 +108,36 @@ fn files_created_by_root_belong_to_the_owner_of_the_folder() {
         if path.is_dir() {
             paths.extend(fs::read_dir(&path).unwrap().map(|e| e.unwrap().path()));
         }
+    }
+}
+
+#[test]
+fn root_leaves_the_files_in_a_shared_volume_to_their_owner() {
+    let place = ended(place().serve(&[]));
+    let data = place.path().join("data");
+    let given = Command::new("chown")
+        .args(["-R", "65534:65534"])
+        .arg(&data)
+        .output();
+    // Only root can change the owner of a file.
+    if !given.unwrap().status.success() {
+        return;
+    }
+    chown(&data, Some(0), Some(0)).unwrap();
+    fs::set_permissions(&data, Permissions::from_mode(0o777)).unwrap();
+    for args in [
+        &["storage", "rotate-key"][..],
+        &["storage", "rotate-key", "--finish"],
+    ] {
+        let done = place.run(args);
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    assert_eq!(mode(&data), 0o777);
+    for name in ["lock", "secret.key", "state", "state/db"] {
+        assert_eq!(
+            fs::metadata(data.join(name)).unwrap().uid(),
+            65534,
+            "{name}"
+        );
     }
 }

@@ -94,3 +94,41 @@ async fn a_candidate_that_hangs_is_rolled_back_before_it_responds() {
     let ended = site.reaches(id, "/status", "rolled_back").await;
     assert!(reason(&ended).contains("latency_p99"), "{ended}");
 }
+
+#[tokio::test]
+async fn requests_that_their_clients_abandon_do_not_complete_a_step() {
+    let site = Site::new().await;
+    let mut changes = responds(200, "next");
+    changes["routes"][0]["plugins"][0]["config"]["delay"] = "60s".into();
+    let fields = json!({"changes": changes, "steps": ["100%"], "interval": "1s"});
+    let id = site.start(fields).await;
+    for _ in 0..20 {
+        let mut conn = Conn::open(site.0.addr()).await;
+        conn.send("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    }
+    site.reaches(id, "/figures/candidate/requests", 20).await;
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    assert_eq!(site.rollout(id).await["status"], "running");
+}
+
+#[tokio::test]
+async fn rejected_clients_count_only_if_the_rollout_changes_the_plugins_of_their_route() {
+    let site = Site::new().await;
+    // In the first case, the live version has no route for the requests.
+    for (live_path, errors) in [("/other", 0), ("/new", 5)] {
+        let mut live = responds(200, "live");
+        live["routes"][0]["paths"] = json!([live_path]);
+        site.apply(live).await;
+        let plugins = json!([{"name": "key-auth"}, {"name": "mock"}]);
+        let changes = json!({"routes": [{"name": "all", "paths": ["/new"], "plugins": plugins}]});
+        let id = site
+            .start(json!({"changes": changes, "steps": ["100%"]}))
+            .await;
+        for _ in 0..5 {
+            assert_eq!(site.get("/new", &[]).await.status, 401);
+        }
+        site.reaches(id, "/figures/candidate/requests", 5).await;
+        site.reaches(id, "/figures/candidate/errors", errors).await;
+        site.act(id, "abort").await;
+    }
+}

@@ -82,6 +82,26 @@ async fn a_consumer_never_passes_both_versions_of_a_plugin() {
 }
 
 #[tokio::test]
+async fn a_plugin_that_the_candidate_adds_before_the_authentication_runs_there() {
+    let site = Site::new().await;
+    let version = |plugins: Value| {
+        json!({"routes": [{"name": "all", "paths": ["/**"], "plugins": plugins}],
+            "consumers": [{"name": "ann", "credentials": [{"key": "the-key-of-consumer-ann"}]}]})
+    };
+    let (key, mock) = (json!({"name": "key-auth"}), json!({"name": "mock"}));
+    let remove =
+        json!({"name": "request-transform", "config": {"remove": {"headers": ["apikey"]}}});
+    site.apply(version(json!([key, mock]))).await;
+    let changes = version(json!([remove, key, mock]));
+    site.start(json!({"changes": changes, "sticky": "consumer", "steps": ["100%"]}))
+        .await;
+    let answer = site
+        .get("/", &[("apikey", "the-key-of-consumer-ann")])
+        .await;
+    assert_eq!(answer.status, 401);
+}
+
+#[tokio::test]
 async fn retries_of_the_candidate_have_its_label() {
     let (site, closed, upstream) = (Site::new().await, ClosedPort::new(), TestUpstream::echo());
     let changes = json!({"services": [{"name": "s", "urls": [format!("http://{}", closed.addr()), upstream.url()], "retry": {"attempts": 1}}],

@@ -24,7 +24,11 @@ impl Clone for Marker {
 }
 
 /// Whether nothing in a service calls request handlers.
-pub(crate) fn is_end(service: &impl Clone) -> bool {
+pub(crate) fn is_end<S: Clone>(service: &S) -> bool {
+    // The state of a handler may contain an upstream that the handler never calls.
+    if std::any::type_name::<S>().starts_with("axum::") && is_axum_handler::<S>() {
+        return true;
+    }
     CLONED.set(false);
     drop(service.clone());
     !CLONED.get()

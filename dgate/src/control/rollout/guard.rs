@@ -98,7 +98,7 @@ pub(super) fn slowness(guard: &Guard, figures: &Figures) -> Option<String> {
     let (live, candidate) = (&figures.live.latency, &figures.candidate.latency);
     let (old, new) = (live.p99()?, candidate.p99()?);
     let (of_live, of_candidate) = (live.total(), candidate.total());
-    let total_failure = of_candidate >= TOTAL_FAILURE && figures.candidate.requests == 0;
+    let total_failure = of_candidate >= TOTAL_FAILURE && figures.candidate.answered() == 0;
     let enough = (of_candidate >= guard.min_requests || total_failure) && of_live >= BASELINE;
     if !enough || new <= old * factor {
         return None;

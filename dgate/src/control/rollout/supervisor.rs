@@ -157,7 +157,7 @@ impl Watch {
         }
         self.slow_since = None;
         let due = rollout.next_at()? <= OffsetDateTime::now_utc();
-        (due && figures.candidate.requests >= guard.min_requests)
+        (due && figures.candidate.answered() >= guard.min_requests)
             .then_some(Action::Advance { round })
     }
 }

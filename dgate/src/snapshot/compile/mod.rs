@@ -13,7 +13,7 @@ mod tables;
 
 use super::extractors::OfRoute;
 use super::router::Pattern;
-use super::{Route, Site, Snapshot, Table};
+use super::{CompiledRoute, Site, Snapshot, Table};
 use crate::config::{PluginUse, Within};
 use crate::resource::{self, Key, Kind, Spec, State, Stored};
 use certificates::KeptCertificate;
@@ -53,7 +53,7 @@ pub struct Compiler {
     engine: crate::js::Engine,
     globals: Globals,
     /// Routes that the program adds to namespace `default`.
-    own: Vec<(Pattern, Arc<Route>)>,
+    own: Vec<(Pattern, Arc<CompiledRoute>)>,
     /// The program's layers around each attempt of a service.
     upstream_layers: Vec<PipelineLayer>,
     /// Changes with the global settings. Routes of another generation are not reused.
@@ -125,12 +125,13 @@ impl Compiler {
         (info.namespace, info.name) = (namespace, name);
         self.own.push((
             pattern,
-            Arc::new(Route {
+            Arc::new(CompiledRoute {
                 info: Arc::new(info),
                 pipeline,
                 max_body: None,
                 first: Vec::new(),
                 prefixes: Arc::default(),
+                public: Default::default(),
                 guards: None,
                 parts: super::stack::Parts::default(),
             }),
@@ -223,7 +224,7 @@ impl Kept {
 }
 
 /// A compiled route with its resource.
-type Declared<'a> = (Arc<Route>, &'a resource::Route, &'a Key);
+type Declared<'a> = (Arc<CompiledRoute>, &'a resource::Route, &'a Key);
 
 /// A single compilation.
 struct Run<'a> {
@@ -260,7 +261,7 @@ impl Run<'_> {
             };
             // A route that does not compile keeps its paths, so that errors and conflicts in them are found too.
             let route = self.route(key, stored, spec, &global);
-            let route = route.unwrap_or_else(|| Arc::new(Route::placeholder()));
+            let route = route.unwrap_or_else(|| Arc::new(CompiledRoute::placeholder()));
             tables
                 .entry(&key.namespace)
                 .or_default()

@@ -173,7 +173,7 @@ impl Run<'_> {
                     let detail = if revealed.hidden.is_empty() {
                         error.to_string()
                     } else {
-                        "its config is invalid with the value of its secret".to_owned()
+                        "its config is invalid with the value of its secret (a secret from a file may end with a line break)".to_owned()
                     };
                     let detail = format!("plugin `{}`: {detail}", usage.name);
                     self.invalid(owner, pointer, detail);

@@ -1,6 +1,6 @@
 //! Compiles routes to stacks. A route whose inputs are unchanged is reused.
 
-use super::super::Route;
+use super::super::CompiledRoute;
 use super::super::meaning::Guards;
 use super::super::router::Pattern;
 use super::super::stack::{self, Parts};
@@ -25,7 +25,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(super) struct KeptRoute {
     pub(super) inputs: Inputs,
-    pub(super) route: Arc<Route>,
+    pub(super) route: Arc<CompiledRoute>,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -79,7 +79,7 @@ impl Inputs {
     }
 }
 
-impl Route {
+impl CompiledRoute {
     /// Replaces a route that does not compile. A snapshot with such a route is never used.
     pub(super) fn placeholder() -> Self {
         Self {
@@ -88,6 +88,7 @@ impl Route {
             max_body: None,
             first: Vec::new(),
             prefixes: Arc::default(),
+            public: Default::default(),
             guards: None,
             parts: Parts::default(),
         }
@@ -128,7 +129,7 @@ impl Run<'_> {
         stored: &Arc<Stored>,
         spec: &resource::Route,
         global: &[Plugged],
-    ) -> Option<Arc<Route>> {
+    ) -> Option<Arc<CompiledRoute>> {
         let namespace = self.namespace_of(key);
         let mut complete = true;
         let mut service = None;
@@ -269,7 +270,7 @@ impl Run<'_> {
         spec: &resource::Route,
         inputs: &Inputs,
         global: &[Plugged],
-    ) -> Option<Arc<Route>> {
+    ) -> Option<Arc<CompiledRoute>> {
         let mut plugins = global.to_vec();
         let (Spec::Namespace(namespace), ns) = (&inputs.namespace.spec, key.namespace.as_str())
         else {
@@ -382,13 +383,14 @@ impl Run<'_> {
             plugins,
             end: stack::end(&inputs.modules, upstream),
         };
-        Some(Arc::new(Route {
+        Some(Arc::new(CompiledRoute {
             info: Arc::new(info),
             pipeline: stack::around(&parts.plugins, parts.end.clone()),
             parts,
             max_body: spec.max_body.map(|s| s.bytes()),
             first,
             prefixes,
+            public: Default::default(),
             guards: Some(Guards {
                 route: inputs.route.clone(),
                 service: inputs.service.clone(),

@@ -4,7 +4,7 @@ use super::super::certificates::Access;
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::matcher::Matchers;
 use super::super::router::{Entry, Methods, Pattern, Router};
-use super::super::{Route, Site, Table};
+use super::super::{CompiledRoute, Site, Table};
 use super::certificates::Made;
 use super::{Declared, Run};
 use crate::config::join;
@@ -47,12 +47,12 @@ fn guard(domains: Vec<Made>) -> Made {
 impl Run<'_> {
     pub(super) fn table(&mut self, namespace: &str, routes: Vec<Declared>, global: &[Plugged]) {
         let first = self.first_without_route(namespace, global);
-        let own: &[(Pattern, Arc<Route>)] = if namespace == "default" {
+        let own: &[(Pattern, Arc<CompiledRoute>)] = if namespace == "default" {
             &self.compiler.own
         } else {
             &[]
         };
-        let all: Vec<Arc<Route>> = routes
+        let all: Vec<Arc<CompiledRoute>> = routes
             .iter()
             .map(|(r, ..)| r.clone())
             .chain(own.iter().map(|(_, r)| r.clone()))
@@ -122,8 +122,8 @@ impl Run<'_> {
         &mut self,
         key: &Key,
         spec: &resource::Route,
-        route: &Arc<Route>,
-    ) -> Vec<Entry<Arc<Route>>> {
+        route: &Arc<CompiledRoute>,
+    ) -> Vec<Entry<Arc<CompiledRoute>>> {
         let mut methods = if spec.methods.is_empty() {
             Methods::all()
         } else {

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! plugins of the live route, up to its last authentication ─┬─ the rest of the live route
-//!                                                           └─ the candidate, without the plugins that have run
+//!                                                           └─ the rest of the candidate
 //! ```
 
 use super::super::{path, stack};
 use super::figures::Version;
-use super::{Route, Routed, Site, Split, address};
+use super::{CompiledRoute, Resolved, Site, Split, address, may_reject_more, same_plugins};
 use arc_swap::ArcSwap;
 use dgate_core::exchange::Params;
 use dgate_core::pipeline::Answer;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The forked stacks by live route, candidate and the gateway's body limit. Only requests show which routes of the
 /// two versions overlap, so the first one creates the stack.
-pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<Route>>>;
+pub(super) type Forks = ArcSwap<BTreeMap<(usize, usize, Option<u64>), Arc<CompiledRoute>>>;
 
 /// In the variables of an exchange, from the router to the fork.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ struct Fork {
 }
 
 struct Branch {
-    route: Arc<Route>,
+    route: Arc<CompiledRoute>,
     rest: Pipeline,
     max_body: u64,
 }
@@ -48,25 +48,24 @@ impl Split {
         ctx: &Exchange,
         req: &Request,
         max_body: Option<u64>,
-    ) -> Option<Routed> {
+    ) -> Option<Resolved> {
         if path::has_dot_segments(req.uri().path()) {
             return None;
         }
         let look = |site: &Site| match site.look(ctx, req) {
-            Ok((Routed::Route(route, params), None)) => Some((route, params)),
+            Ok((Resolved::Route(route, params), None)) => Some((route, params)),
             _ => None,
         };
         let (live, live_params) = look(site).filter(|(route, _)| route.parts.authenticating > 0)?;
         let (candidate, params) = look(&self.candidate)?;
         if Arc::ptr_eq(&live, &candidate) {
-            return Some(Routed::Route(live, live_params));
+            return Some(Resolved::Route(live, live_params));
         }
         // A request must not pass both versions of a plugin: the live authentication removes the credentials, for
-        // example. The candidate's version cannot be skipped, because it may be stricter.
-        if !front(&live)
-            .iter()
-            .all(|plugin| contains(&candidate.parts.plugins, plugin))
-        {
+        // example. The candidate's version cannot be skipped, because it may be stricter. The order matters too.
+        let front = front(&live);
+        let own = candidate.parts.plugins.get(..front.len());
+        if !own.is_some_and(|own| same_plugins(front, own)) {
             return None;
         }
         let key = (address(Some(&live)), address(Some(&candidate)), max_body);
@@ -81,12 +80,12 @@ impl Split {
         });
         let split = self.clone();
         ctx.vars().insert(Undecided { split, params });
-        Some(Routed::Route(forked, live_params))
+        Some(Resolved::Route(forked, live_params))
     }
 }
 
 /// The plugins of a route up to its last authentication.
-fn front(route: &Route) -> &[Plugged] {
+fn front(route: &CompiledRoute) -> &[Plugged] {
     &route.parts.plugins[..route.parts.authenticating]
 }
 
@@ -94,9 +93,13 @@ fn contains(plugins: &[Plugged], plugin: &Plugged) -> bool {
     plugins.iter().any(|p| Arc::ptr_eq(&p.hooks, &plugin.hooks))
 }
 
-fn forked(live: &Arc<Route>, candidate: &Arc<Route>, max_body: Option<u64>) -> Route {
+fn forked(
+    live: &Arc<CompiledRoute>,
+    candidate: &Arc<CompiledRoute>,
+    max_body: Option<u64>,
+) -> CompiledRoute {
     let front = front(live);
-    let branch = |route: &Arc<Route>| {
+    let branch = |route: &Arc<CompiledRoute>| {
         let mut plugins = route.parts.plugins.clone();
         plugins.retain(|plugin| !contains(front, plugin));
         Branch {
@@ -109,12 +112,13 @@ fn forked(live: &Arc<Route>, candidate: &Arc<Route>, max_body: Option<u64>) -> R
         live: branch(live),
         candidate: branch(candidate),
     };
-    Route {
+    CompiledRoute {
         info: live.info.clone(),
         max_body: Some(fork.live.max_body.max(fork.candidate.max_body)),
         pipeline: stack::around(front, Pipeline::of(fork)),
         first: live.first.clone(),
         prefixes: live.prefixes.clone(),
+        public: Default::default(),
         guards: None,
         parts: stack::Parts::default(),
     }
@@ -134,7 +138,8 @@ impl Answer for Fork {
                 branch = &self.candidate;
                 ctx.replace_route(branch.route.info.clone(), params);
             }
-            split.observe(&ctx, version, Some(&branch.route));
+            let strict = may_reject_more(Some(&self.live.route), Some(&self.candidate.route));
+            split.observe(&ctx, version, Some(&branch.route), strict);
         }
         // The router has applied the larger limit.
         if self.live.max_body != self.candidate.max_body

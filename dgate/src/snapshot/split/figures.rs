@@ -27,6 +27,9 @@ pub(crate) struct Figures {
 pub(crate) struct Counts {
     /// Requests that have a response head, or whose client has left.
     pub(crate) requests: u64,
+    /// Requests whose client has left before the response head.
+    #[serde(default)]
+    abandoned: u64,
     pub(crate) errors: u64,
     pub(crate) module_limits: u64,
     /// Includes waiting requests, with the time that they have taken so far.
@@ -75,11 +78,12 @@ impl Counters {
     }
 
     /// Ends the wait of a request. Call it once for each ticket.
-    pub(super) fn finish(&self, ticket: Ticket) {
+    pub(super) fn finish(&self, ticket: Ticket, abandoned: bool) {
         let mut shard = self.0[ticket.shard].0.lock();
         if let Some((version, started)) = shard.waiting.try_remove(ticket.slot) {
             let counts = shard.figures.of(version);
             counts.requests += 1;
+            counts.abandoned += u64::from(abandoned);
             counts.latency.record(started.elapsed());
         }
     }
@@ -108,6 +112,13 @@ impl Counters {
     }
 }
 
+impl Counts {
+    /// The number of requests that have a response head.
+    pub(crate) fn answered(&self) -> u64 {
+        self.requests.saturating_sub(self.abandoned)
+    }
+}
+
 impl Figures {
     fn of(&mut self, version: Version) -> &mut Counts {
         match version {
@@ -122,6 +133,7 @@ impl Figures {
             (&mut self.candidate, &other.candidate),
         ] {
             sum.requests += part.requests;
+            sum.abandoned += part.abandoned;
             sum.errors += part.errors;
             sum.module_limits += part.module_limits;
             for (bucket, count) in part.latency.0.iter().enumerate() {
@@ -201,7 +213,7 @@ mod tests {
         let waiting = counters.read().candidate;
         assert_eq!(waiting.requests, 0);
         assert!(waiting.latency.p99().unwrap() > 1.9e6);
-        counters.finish(ticket);
+        counters.finish(ticket, false);
         let done = counters.read().candidate;
         assert_eq!((done.requests, done.latency.total()), (1, 1));
     }

@@ -8,9 +8,10 @@ mod trial;
 pub(crate) use figures::{Counters, Counts, Figures};
 
 use super::compile::Kept;
-use super::{Route, Routed, Site, Table};
+use super::{CompiledRoute, Resolved, Site, Table};
 use crate::resource::rollout::{Percent, Rollout};
 use dgate_core::metrics::RouteMetrics;
+use dgate_core::plugin::Plugged;
 use dgate_core::upstream::HashKey;
 use dgate_core::{Error, Exchange, Request};
 use figures::Version;
@@ -36,8 +37,27 @@ pub(crate) struct Split {
 }
 
 /// Identifies a compiled route. Both versions share the routes that the rollout does not change.
-fn address(route: Option<&Arc<Route>>) -> usize {
+fn address(route: Option<&Arc<CompiledRoute>>) -> usize {
     route.map_or(0, |route| Arc::as_ptr(route).addr())
+}
+
+fn same_plugins(a: &[Plugged], b: &[Plugged]) -> bool {
+    a.len() == b.len()
+        && a.iter()
+            .zip(b)
+            .all(|(a, b)| Arc::ptr_eq(&a.hooks, &b.hooks))
+}
+
+/// Whether the rollout can be the reason why `route` rejects a request, with 401 or 413 for example. Otherwise such
+/// errors are mistakes of clients, and one client could end a good rollout.
+fn may_reject_more(route: Option<&Arc<CompiledRoute>>, other: Option<&Arc<CompiledRoute>>) -> bool {
+    match (route, other) {
+        (None, _) => true,
+        (Some(_), None) => false,
+        (Some(a), Some(b)) => {
+            a.max_body != b.max_body || !same_plugins(&a.parts.plugins, &b.parts.plugins)
+        }
+    }
 }
 
 impl Split {
@@ -82,7 +102,7 @@ impl Split {
         ctx: &Exchange,
         req: &mut Request,
         max_body: Option<u64>,
-    ) -> Result<Routed, Error> {
+    ) -> Result<Resolved, Error> {
         if self.suspended.load(Relaxed) {
             return live.resolve(ctx, req);
         }
@@ -104,16 +124,16 @@ impl Split {
             Version::Live => (live, &self.candidate),
             Version::Candidate => (&self.candidate, live),
         };
-        let other = address(other.table.route_of(req));
+        let other = other.table.route_of(req);
         let routed = chosen.resolve(ctx, req)?;
         let route = match &routed {
-            Routed::Route(route, _) => Some(route),
+            Resolved::Route(route, _) => Some(route),
             // Compared with the 404 of the live version, a new route would always be slow, and never have too many errors.
             _ if version == Version::Live => return Ok(routed),
             _ => None,
         };
-        if address(route) != other {
-            self.observe(ctx, version, route);
+        if address(route) != address(other) {
+            self.observe(ctx, version, route, may_reject_more(route, other));
         }
         Ok(routed)
     }

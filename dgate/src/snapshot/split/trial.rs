@@ -1,8 +1,9 @@
 //! Follows one request of a rollout to its end, and counts its result.
 
 use super::figures::{Ticket, Version};
-use super::{Route, Split, address};
+use super::{CompiledRoute, Split, address};
 use crate::resource::Spec;
+use dgate_core::error::Origin;
 use dgate_core::exchange::Observer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::{ErrorKind, Exchange, Response};
@@ -19,6 +20,8 @@ struct Trial {
     route: usize,
     /// Whether the response gets [`X_DGATE_ROLLOUT`].
     marked: bool,
+    /// Whether errors of the client count.
+    strict: bool,
     // Each of these is counted once.
     finished: AtomicBool,
     failed: AtomicBool,
@@ -31,7 +34,8 @@ impl Split {
         self: &Arc<Self>,
         ctx: &Exchange,
         version: Version,
-        route: Option<&Arc<Route>>,
+        route: Option<&Arc<CompiledRoute>>,
+        strict: bool,
     ) {
         // A layer that repeats the request routes it again.
         if ctx.observer().is_some() {
@@ -45,6 +49,7 @@ impl Split {
             ticket: self.counters.begin(version, ctx.started()),
             route: address(route),
             marked: version == Version::Candidate && !hidden,
+            strict,
             finished: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             limited: AtomicBool::new(false),
@@ -60,9 +65,12 @@ impl Trial {
     fn finish(&self, server_error: bool, error: Option<ErrorKind>) {
         let counters = &self.split.counters;
         if first_time(&self.finished) {
-            counters.finish(self.ticket);
+            counters.finish(self.ticket, error == Some(ErrorKind::ClientClosed));
         }
-        let failed = server_error || error.is_some_and(|kind| kind != ErrorKind::ClientClosed);
+        let counts = |kind: ErrorKind| {
+            kind != ErrorKind::ClientClosed && (self.strict || kind.origin() != Origin::Client)
+        };
+        let failed = server_error || error.is_some_and(counts);
         if failed && first_time(&self.failed) {
             counters.count(self.ticket, |counts| counts.errors += 1);
         }
