@@ -4,6 +4,7 @@
 
 #[cfg(target_os = "linux")]
 mod faults;
+mod files;
 #[path = "../../dgate/src/cluster/simulation/history.rs"]
 mod history;
 #[cfg(target_os = "linux")]
@@ -190,6 +191,11 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     })
     .await;
     assert_eq!(get(back.addr(), "/").await.text(), "hush");
+    poll_until(DEADLINE, "the problem in /readyz", async || {
+        let ready = get(back.admin_addr(), "/readyz").await;
+        ready.status == 200 && ready.text().contains("2 of 3 voters are unreachable")
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -265,6 +271,23 @@ async fn a_node_that_joins_gets_the_history_and_reports_its_progress() {
     let restored = ask(&second, "GET", path, None).await.json();
     assert_eq!(restored["items"].as_array().unwrap().len(), 1);
     assert_eq!(restored["items"][0]["id"], listed["items"][1]["id"]);
+}
+
+#[tokio::test]
+async fn hashes_agree_after_a_restart_before_the_first_change() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let second = learner(&first, &free_address()).await;
+    first.place().write("data/snapshot.backup", "");
+    let first = first.kill().serve(&[]);
+    assert!(first.place().path().join("data/snapshot.backup").exists());
+    let keys = json!({"credentials": [{"key": "the-first-key-of-alice"}]});
+    change(&second, "consumer/default/alice", keys).await;
+    insist(&first, "GET", "namespace?consistent=true", None).await;
+    let history = ask(&first, "GET", "revision", None).await;
+    assert_eq!(
+        ask(&second, "GET", "revision", None).await.json(),
+        history.json()
+    );
 }
 
 #[tokio::test]

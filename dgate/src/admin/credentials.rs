@@ -102,7 +102,10 @@ pub(super) async fn remove(
 ) -> Answer {
     let kind = query.r#type;
     if kind.as_deref().is_some_and(|kind| !KINDS.contains(&kind)) {
-        let detail = format!("the query: type is one of {}", KINDS.join(", "));
+        let detail = format!(
+            "invalid query parameter `type`: expected one of {}",
+            KINDS.join(", ")
+        );
         return Err(Refusal::malformed(detail));
     }
     let key = Key::new(Kind::Consumer, namespace, name);

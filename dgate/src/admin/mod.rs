@@ -306,6 +306,13 @@ impl Running {
     pub fn set_reload(&self, result: Result<(), String>) {
         *self.status.reload.lock() = result.err();
     }
+
+    /// A function with which another thread reports an error like [`Self::set_reload`].
+    #[cfg(feature = "cluster")]
+    pub(crate) fn reload_failure(&self) -> impl FnOnce(String) + Send + use<> {
+        let status = self.status.clone();
+        move |error| *status.reload.lock() = Some(error)
+    }
 }
 
 /// Logs warnings about unsafe settings.
@@ -526,6 +533,7 @@ async fn ready(State(shared): State<Shared>) -> Response {
     } else if waits {
         checks["cluster"] = "waiting for the state of the cluster".into();
     }
+    let waits = waits || log.is_some() && control.stale().is_some_and(|stale| stale.serving == 0);
     let body = json!({
         "ready": !draining && !waits,
         "revision": control.state().revision(),

@@ -48,7 +48,7 @@ impl Disk {
     fn note(&self, error: &str) -> Arc<str> {
         tracing::error!(
             error,
-            "the disk is full: this node takes no part in the cluster until there is space"
+            "the disk is full: this node cannot take part in the cluster until space is freed"
         );
         let (error, mut waiting) = (Arc::from(error), self.0.lock());
         waiting.retain(|error| error.strong_count() > 0);

@@ -219,7 +219,7 @@ pub(super) async fn answer(
         _ => {
             return Err((
                 StatusCode::NOT_FOUND,
-                "this release does not know the message".to_owned(),
+                "this release does not support the message".to_owned(),
             ));
         }
     })

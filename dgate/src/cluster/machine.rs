@@ -72,7 +72,10 @@ impl Machine {
         // openraft makes a new one when another node needs it.
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
-            if path.file_stem().is_some_and(|name| name == "snapshot") {
+            let own = path
+                .extension()
+                .is_none_or(|id| id.len() == super::random_id().len());
+            if own && path.file_stem().is_some_and(|name| name == "snapshot") {
                 std::fs::remove_file(path)?;
             }
         }

@@ -28,6 +28,8 @@ pub(super) fn own_storage(id: u64, ledger: &Ledger, has_state: bool) -> io::Resu
             )));
         }
     }
+    // Other nodes get the digest key of this one, so it must not change with a restart before the first commit.
+    ledger.store_meta().map_err(io::Error::other)?;
     let (storage, mut batch) = (random_id(), Batch::new());
     batch.put(NODE, serde_json::to_vec(&(id, &storage))?);
     store

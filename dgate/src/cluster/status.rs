@@ -89,6 +89,16 @@ impl Cluster {
             .or_else(|| self.clock_problem())
     }
 
+    /// Set if the last requests have reached no majority of the voters.
+    pub(super) fn quorum_problem(&self) -> Option<String> {
+        let voters: Vec<u64> = self.members().voter_ids().collect();
+        let seen = self.seen.lock();
+        let failed = |id: &&u64| seen.get(*id).is_some_and(|seen| seen.error.is_some());
+        let (all, lost) = (voters.len(), voters.iter().filter(failed).count());
+        (lost > 0 && 2 * lost >= all)
+            .then(|| format!("changes are refused, because {lost} of {all} voters are unreachable"))
+    }
+
     /// The number of committed entries after `applied`, as far as this node knows.
     fn lag(&self, applied: u64) -> u64 {
         let own = self.applied_index().unwrap_or(0);

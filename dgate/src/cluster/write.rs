@@ -67,7 +67,7 @@ impl Log for Front {
     }
 
     fn problem(&self) -> Option<String> {
-        self.0.problem()
+        self.0.problem().or_else(|| self.0.quorum_problem())
     }
 
     fn has_state(&self) -> bool {
@@ -181,7 +181,9 @@ impl Cluster {
                             Err(_) => return Taken::Unconfirmed,
                         },
                         Err(super::peers::CallError::Lost(..)) => return Taken::Unconfirmed,
-                        Err(error) => tracing::debug!(%error, "the leader did not take a change"),
+                        Err(error) => {
+                            tracing::debug!(%error, "cannot forward a change to the leader")
+                        }
                     }
                 }
                 None => {}

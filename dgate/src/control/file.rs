@@ -14,6 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use time::OffsetDateTime;
 
+/// The author of the revisions.
+const AUTHOR: &str = "config file";
+
 /// Maximum number of attempts if other writers change the state at the same time.
 const TRIES: usize = 8;
 
@@ -106,7 +109,7 @@ impl Control {
             let declares = Arc::new(declares);
             let change = ChangeSet {
                 ops,
-                author: "config file".to_owned(),
+                author: AUTHOR.to_owned(),
                 message: String::new(),
             };
             let options = Options {
@@ -140,6 +143,11 @@ impl Control {
         globals: Option<&Globals>,
     ) -> Result<(Vec<Op>, Vec<Key>), LedgerError> {
         let before = self.ledger.file();
+        // A node that joins a cluster has no list yet. The history shows what others have applied and deleted.
+        let deleted = match before.is_empty() && !items.is_empty() && self.ledger.log().is_some() {
+            true => self.ledger.deleted_declarations(AUTHOR)?,
+            false => BTreeMap::new(),
+        };
         let (mut ops, mut gone) = (Vec::new(), BTreeMap::new());
         for item in items {
             let key = item.spec.key();
@@ -147,12 +155,15 @@ impl Control {
             let unchanged = listed == Some(&item.digest);
             match self.found(current, &key)? {
                 // Deleted over the Admin API.
-                None if unchanged => drop(gone.insert(key, item)),
+                None if unchanged || deleted.get(&key) == Some(&item.digest) => {
+                    gone.insert(key, item);
+                }
                 None => ops.push(item.put(item.spec.clone())),
                 Some(_) if unchanged => {}
                 Some(noted) => {
                     let stored = current.get(&key).map(|stored| &stored.spec);
-                    ops.extend(item.changed_since(noted.as_ref().or(listed), stored));
+                    let known: Vec<_> = noted.iter().chain(listed).collect();
+                    ops.extend(item.changed_since(&known, stored));
                 }
             }
         }
@@ -208,13 +219,13 @@ impl Item {
     }
 
     /// Writes the resource if its declaration has changed. Credentials and the data of secrets are compared separately,
-    /// so that an edit of a consumer's groups does not restore a key that was rotated.
-    fn changed_since(&self, before: Option<&FileDigest>, stored: Option<&Spec>) -> Option<Op> {
-        let Some(before) = before else {
-            return Some(self.put(self.spec.clone()));
-        };
-        let fields = before.fields != self.digest.fields;
-        let sensitive = before.sensitive != self.digest.sensitive;
+    /// so that an edit of a consumer's groups does not restore a key that was rotated. `known` has the declarations that
+    /// were applied last: by any node, and by this one.
+    fn changed_since(&self, known: &[&FileDigest], stored: Option<&Spec>) -> Option<Op> {
+        let fields = known.iter().all(|old| old.fields != self.digest.fields);
+        let sensitive = known
+            .iter()
+            .all(|old| old.sensitive != self.digest.sensitive);
         let mut spec = self.spec.clone();
         match (fields, sensitive) {
             (false, false) => return None,

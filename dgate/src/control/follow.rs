@@ -1,7 +1,7 @@
 //! Changes in a cluster. The leader compiles a change before it proposes it, and every node applies what the log contains.
 
 use super::{Applied, Control, Globals, Rejection, Stale, log, warn};
-use crate::ledger::{Entry, Log};
+use crate::ledger::{Declaration, Entry, Log};
 use crate::resource::State;
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ impl Control {
     pub(super) fn propose(
         &self,
         log: &Arc<dyn Log>,
-        entry: Entry,
+        mut entry: Entry,
         globals: Option<Globals>,
     ) -> Result<Applied, Rejection> {
         let declares = entry
@@ -18,6 +18,9 @@ impl Control {
             .declaration
             .as_ref()
             .map(|file| file.declares.clone());
+        if let Some(file) = &mut entry.options.declaration {
+            self.keep_only_edits(file);
+        }
         let nothing = entry.change.ops.is_empty()
             && entry.options.rollout.is_none()
             && entry.options.declaration.as_ref().is_none_or(|file| {
@@ -41,6 +44,30 @@ impl Control {
         Ok(applied)
     }
 
+    /// Reduces a declaration to the edits of this node's file. For the other parts, the file of another node may be
+    /// newer, so their replicated digests stay.
+    fn keep_only_edits(&self, file: &mut Declaration) {
+        let (listed, state) = (self.ledger.file(), self.committed());
+        Arc::make_mut(&mut file.declares).retain(|key, digest| {
+            let (Some(listed), Some(stored)) = (listed.get(key), state.get(key)) else {
+                return true;
+            };
+            let Some(noted) = &stored.file else {
+                return listed != digest;
+            };
+            if digest.fields == listed.fields {
+                digest.fields.clone_from(&noted.fields);
+            }
+            if digest.sensitive == listed.sensitive {
+                digest.sensitive.clone_from(&noted.sensitive);
+            }
+            true
+        });
+        // Without a digest, another node has dropped the resource already, and it belongs to the Admin API.
+        file.dropped
+            .retain(|key| state.get(key).is_some_and(|stored| stored.file.is_some()));
+    }
+
     /// The token buckets of the plugins.
     pub(crate) fn quota(&self) -> dgate_core::quota::Quota {
         self.writer.lock().compiler.quota.clone()
@@ -54,6 +81,7 @@ impl Control {
             writer.takes(compiled);
             let (turn, snapshot) = (writer.turn, writer.compiled.clone());
             drop(writer);
+            self.stale.store(None);
             self.serve(turn, snapshot, state);
         }
         Ok(())
@@ -134,7 +162,7 @@ impl Control {
 
     /// This node cannot compile a state that the cluster has committed, for example because it has another release. It
     /// keeps its last snapshot, and follows the log.
-    fn keep_serving(&self, state: &Arc<State>, error: &Rejection) {
+    pub(crate) fn keep_serving(&self, state: &Arc<State>, error: &Rejection) {
         let serving = self.snapshot.load().revision();
         self.snapshot
             .load()

@@ -12,12 +12,12 @@ pub enum LedgerError {
     Store(#[from] StoreError),
     /// A record is damaged, or was sealed with a key that is missing.
     #[error(
-        "{0}; nothing was changed: put back what is missing, or start with another storage.path and restore a backup"
+        "{0}; nothing was changed: restore the missing file or key, or start with another storage.path and restore a backup"
     )]
     Unreadable(#[from] Unreadable),
     /// The state was written in an unsupported format.
     #[error(
-        "the stored state has format {found}, and this release reads formats 1 to {FORMAT}: start the release that wrote it, `dgate export`, and apply the export with this one on an empty storage.path"
+        "the stored state has format {found}, and this release reads formats 1 to {FORMAT}: run `dgate export --with-secrets FILE` with the release that wrote it, and apply the file with this one on an empty storage.path"
     )]
     Format {
         /// The format of the stored state.

@@ -1,8 +1,8 @@
 //! Migrates a store with an older format.
 //!
 //! Format 1 stores the source of a module in each record of that module, including those in the history. The migration
-//! first converts the history in pages. Then one batch replaces the modules and the format number. If it is interrupted,
-//! the store still has format 1, and the next start continues.
+//! first changes the format number, so that older releases refuse a store that is partly converted. It then converts
+//! the history in pages, and the modules in one batch. If it is interrupted, the next start continues.
 
 use super::record::{FORMAT, Record};
 use super::revisions::ChangeRecord;
@@ -17,7 +17,7 @@ const PAGE: usize = 16 << 20;
 impl Ledger {
     pub(super) fn migrate(&self) -> Result<(), LedgerError> {
         let mut meta = self.inner.lock().meta.clone();
-        if meta.format == FORMAT {
+        if meta.format == FORMAT && !meta.migrating {
             return Ok(());
         }
         // With a wrong key, the migrated store would be unreadable for older releases too.
@@ -27,6 +27,10 @@ impl Ledger {
             to = FORMAT,
             "migrating the storage to the format of this release"
         );
+        (meta.format, meta.migrating) = (FORMAT, true);
+        let mut batch = Batch::new();
+        batch.put(layout::META, to_bytes(&meta));
+        self.store.write(batch)?;
         // The history may be larger than the memory, so it is converted in pages. Records that have their source apart
         // already are left alone.
         let (mut from, end) = (layout::change(0, 0), layout::changes_end());
@@ -62,7 +66,7 @@ impl Ledger {
             Ok(())
         })?;
         sources.write(&mut batch)?;
-        meta.format = FORMAT;
+        meta.migrating = false;
         batch.put(layout::META, to_bytes(&meta));
         self.store.write(batch)?;
         self.store.sync()?;

@@ -397,7 +397,7 @@ impl Plan<'_> {
 
     fn keep_pruned(&mut self, key: Key, holds: &str) {
         let detail =
-            format!("not pruned because it holds {holds}: delete these first, or declare it");
+            format!("not pruned because it contains {holds}: delete these first, or declare it");
         self.kept.push(Warning { key, detail });
     }
 }

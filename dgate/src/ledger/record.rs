@@ -25,6 +25,9 @@ pub struct Codec {
 #[serde(default)]
 pub(super) struct Meta {
     pub(super) format: u32,
+    /// Set while some records still have an older format.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) migrating: bool,
     /// The last revision.
     pub(super) revision: u64,
     /// The last changeset, even if it created no revision.

@@ -3,7 +3,7 @@
 use super::record::Record;
 use super::sources::Sources;
 use super::{Change, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout, to_bytes};
-use crate::resource::{Key, Kind, Spec, State, rfc3339};
+use crate::resource::{FileDigest, Key, Kind, Spec, State, rfc3339};
 use crate::store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -199,6 +199,36 @@ impl Ledger {
             resources: specs.collect::<Result<_, LedgerError>>()?,
             revoked,
         })
+    }
+
+    /// The digests of the resources from a configuration file that an author other than `file` has deleted, as far as
+    /// the history reaches.
+    pub(crate) fn deleted_declarations(
+        &self,
+        file: &str,
+    ) -> Result<BTreeMap<Key, FileDigest>, LedgerError> {
+        let mut last = BTreeMap::new();
+        self.visit_changes(
+            &layout::change(0, 0),
+            &layout::changes_end(),
+            &mut |id, record| {
+                let deleted = record.before.filter(|_| record.after.is_none());
+                match deleted.and_then(|before| before.file) {
+                    Some(digest) => last.insert(record.change.key, (id, digest)),
+                    None => last.remove(&record.change.key),
+                };
+            },
+        )?;
+        let mut deleted = BTreeMap::new();
+        for (key, (id, digest)) in last {
+            if self
+                .revision(id)?
+                .is_some_and(|revision| revision.author != file)
+            {
+                deleted.insert(key, digest);
+            }
+        }
+        Ok(deleted)
     }
 
     /// Visits the changes of revisions in order. The callback must not call the store.

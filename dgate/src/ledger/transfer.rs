@@ -197,7 +197,7 @@ impl Ledger {
             digest_key,
         } = read(first)?
         else {
-            return Err(unreadable("this release does not know its version".to_owned()).into());
+            return Err(unreadable("unsupported format version".to_owned()).into());
         };
         let meta = Meta {
             revision,
@@ -295,6 +295,13 @@ impl Ledger {
     /// The position in the log of the cluster that belongs to the stored state.
     pub(crate) fn position(&self) -> Result<Option<Vec<u8>>, LedgerError> {
         Ok(self.store.get(layout::POSITION)?)
+    }
+
+    /// Stores the counters and the digest key, which otherwise the first commit does.
+    pub(crate) fn store_meta(&self) -> Result<(), LedgerError> {
+        let (inner, mut batch) = (self.inner.lock(), Batch::new());
+        batch.put(layout::META, to_bytes(&inner.meta));
+        Ok(self.store.write(batch)?)
     }
 
     /// Stores a position in the log at which nothing has changed.

@@ -34,6 +34,8 @@ pub struct Builder {
     /// The folder for relative paths in the configuration.
     base: PathBuf,
     pub(super) file: Option<ConfigFile>,
+    /// Whether the gateway will take part in the cluster of its configuration.
+    pub(super) joins_cluster: bool,
     #[cfg(feature = "cli")]
     pub(super) demo: bool,
     #[cfg(all(feature = "cli", feature = "js"))]
@@ -324,6 +326,14 @@ impl Builder {
         make_first_random_bytes();
         self = self.load()?;
         let config = self.config.unwrap_or_default();
+        if config.cluster.is_some() && !self.joins_cluster {
+            let detail = "only `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
+            let found = config::Diagnostic::new("/cluster", config::Span::NONE, detail);
+            return Err(StartError::Config(ConfigError::placed(
+                self.source.as_deref(),
+                vec![found],
+            )));
+        }
         // Connection pools have one part per worker, so the number must be known first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         #[cfg(feature = "plugins")]
@@ -397,10 +407,20 @@ impl Builder {
             tracing::error!(%error, "the configuration file conflicts with the stored state, which stays in effect");
             control.set_conflict(error.to_string());
         }
-        control.serve_stored().map_err(|rejection| {
-            let found = rejection.into_diagnostics();
-            StartError::Config(ConfigError::placed(self.source.as_deref(), found))
-        })?;
+        if let Err(rejection) = control.serve_stored() {
+            // The global plugins may need a secret that arrives through the log: from the file, or from other nodes.
+            let brings = |file: &Declared<'_>| control.compiles_alone(file.bundle);
+            let is_new = control.state().revision() == 0
+                && config.cluster.as_ref().is_some_and(|c| !c.bootstrap);
+            if !(is_new || config.cluster.is_some() && declared.as_ref().is_some_and(brings)) {
+                let found = rejection.into_diagnostics();
+                return Err(StartError::Config(ConfigError::placed(
+                    self.source.as_deref(),
+                    found,
+                )));
+            }
+            control.keep_serving(&control.committed(), &rejection);
+        }
         let gateway = DGate::new(Settings::new(&config), control, &self.layers);
         if config.cluster.is_none() {
             gateway.control().supervise_rollouts();

@@ -1,8 +1,11 @@
 //! Makes a starting gateway a node of its cluster.
 
+use crate::admin::Running;
 use crate::config::{Config, Loaded};
 use crate::gateway::{DGate, Declared, StartError, take_declared};
+use parking_lot::Mutex;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Takes part in the cluster of the configuration.
@@ -24,9 +27,14 @@ pub(super) async fn start_cluster(
     Ok(Some(running))
 }
 
+/// The configuration file of the start, until a reload has replaced it. The lock is held while either
+/// file is applied, so that the older one cannot follow the newer one.
+pub(super) type Pending = Arc<Mutex<Option<Loaded>>>;
+
 /// Applies the resources of the configuration file as soon as this node has the state of the cluster and there is a
 /// leader.
-pub(super) fn declare_in_cluster(gateway: DGate, file: Loaded) {
+pub(super) fn declare_in_cluster(gateway: DGate, pending: Pending, admin: Option<&Running>) {
+    let report = admin.map(Running::reload_failure);
     std::thread::spawn(move || {
         let control = gateway.control();
         let log = control.ledger().log().cloned();
@@ -34,6 +42,8 @@ pub(super) fn declare_in_cluster(gateway: DGate, file: Loaded) {
             std::thread::sleep(Duration::from_millis(200));
         }
         loop {
+            let pending = pending.lock();
+            let Some(file) = &*pending else { return };
             let declared = file.resources.as_ref().map(|bundle| Declared {
                 bundle,
                 files: &file.files,
@@ -42,12 +52,16 @@ pub(super) fn declare_in_cluster(gateway: DGate, file: Loaded) {
             });
             match take_declared(control, declared.as_ref(), None) {
                 Ok(()) => return,
-                Err(StartError::Storage(_)) => std::thread::sleep(Duration::from_secs(1)),
+                Err(StartError::Storage(_)) => drop(pending),
                 Err(error) => {
                     tracing::error!(%error, "the cluster rejects the resources of the configuration file");
+                    if let Some(report) = report {
+                        report(error.to_string());
+                    }
                     return;
                 }
             }
+            std::thread::sleep(Duration::from_secs(1));
         }
     });
 }

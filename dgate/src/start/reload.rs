@@ -44,6 +44,9 @@ pub(super) fn reload(
             revision = gateway.control().state().revision(),
             "configuration file reloaded"
         ),
+        Err(error @ StartError::Storage(_)) => {
+            tracing::error!(%error, "the configuration file was not applied: reload it again")
+        }
         Err(error) => {
             tracing::error!(%error, "the configuration file is invalid, so the old configuration stays active")
         }

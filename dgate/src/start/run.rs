@@ -2,7 +2,7 @@
 
 use super::builder::ConfigFile;
 #[cfg(feature = "cluster")]
-use super::cluster::{declare_in_cluster, start_cluster};
+use super::cluster::{Pending, declare_in_cluster, start_cluster};
 use super::listeners::listeners;
 use super::reload::reload;
 use super::signals::Signals;
@@ -83,7 +83,8 @@ impl Builder {
         let config = loaded.config.clone();
         let (base, source) = (loaded.base_dir.clone(), loaded.source.clone());
         #[cfg(feature = "cluster")]
-        let for_cluster = config.cluster.is_some().then(|| loaded.clone());
+        let pending = Pending::new(config.cluster.is_some().then(|| loaded.clone()).into());
+        self.joins_cluster = true;
         warn_of_timeouts(&config);
         // Opening the storage may wait for another process. Signals still work in the meantime.
         let gateway = tokio::select! {
@@ -156,8 +157,8 @@ impl Builder {
         }
         tell_service_manager(NotifyState::Ready);
         #[cfg(feature = "cluster")]
-        if let Some(file) = for_cluster {
-            declare_in_cluster(gateway.clone(), file);
+        if cluster.is_some() {
+            declare_in_cluster(gateway.clone(), pending.clone(), admin.as_ref());
         }
         loop {
             tokio::select! {
@@ -171,7 +172,11 @@ impl Builder {
                     };
                     // The file must not replace the authentication that the program has set.
                     let of_file = admin.as_ref().filter(|_| !admin_is_own);
+                    #[cfg(feature = "cluster")]
+                    let mut pending = pending.lock();
                     let result = reload(file, is_demo, &config, &gateway, &server, of_file);
+                    #[cfg(feature = "cluster")]
+                    pending.take_if(|_| result.is_ok());
                     if let Some(admin) = &admin {
                         admin.set_reload(result.map_err(|e| e.to_string()));
                     }

@@ -176,7 +176,7 @@ async fn reports_a_wrong_key() {
     let done = place.run(&["serve"]);
     assert_eq!(done.code, Some(1), "{}", done.stderr);
     assert!(
-        done.stderr.contains("cannot be read") && done.stderr.contains("put back"),
+        done.stderr.contains("cannot be read") && done.stderr.contains("restore the missing"),
         "{}",
         done.stderr
     );

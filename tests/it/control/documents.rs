@@ -157,7 +157,7 @@ async fn parents_of_documents_are_deleted_only_with_cascade() {
             (&json!("collection"), &json!("n/col"))
         );
         let detail = warning["detail"].as_str().unwrap();
-        assert!(detail.contains("it holds documents"), "{detail}");
+        assert!(detail.contains("it contains documents"), "{detail}");
     }
     process.wait_for_line("a resource was not deleted");
     // A collection that is used by a document in the bundle also stays.

@@ -78,7 +78,7 @@ fn build(example: &str) -> Result<(), String> {
     let mut loaded = check(Path::new("example.yaml"), config, &variables(example))
         .map_err(|error| error.to_string())?;
     // Only the configuration is checked, and examples must not create files.
-    loaded.config.storage = None;
+    (loaded.config.storage, loaded.config.cluster) = (None, None);
     let built = DGate::builder().loaded(loaded).build().now_or_never();
     let built = built.expect("the build does not wait");
     built.map(drop).map_err(|error| error.to_string())

@@ -89,7 +89,7 @@ impl Dev {
         let config = &mut loaded.config;
         config.proxy.expose_module_errors = true;
         // Each run starts without the state of earlier ones, and does not change the storage of a gateway.
-        config.storage = None;
+        (config.storage, config.cluster) = (None, None);
         if let Some(address) = self.listen {
             config.proxy.listen = vec![address];
         }

@@ -84,7 +84,7 @@ struct Inner {
     open: Mutex<HashMap<String, SendRequest<Body>>>,
     /// The last entry that each node has acknowledged, and to which leader.
     acknowledged: Mutex<HashMap<u64, (Ballot, u64)>>,
-    /// Connections run here, whoever opens them.
+    /// The runtime of all connections.
     runtime: tokio::runtime::Handle,
     heartbeat: Duration,
 }

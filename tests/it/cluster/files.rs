@@ -1,0 +1,146 @@
+//! Nodes whose configuration files declare resources, and get their edits at different times.
+
+use super::*;
+
+/// A route that responds with a text.
+fn route(text: &str) -> Value {
+    json!({"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": text}}]})
+}
+
+fn routes(text: &str) -> Value {
+    json!({"routes": [route(text)]})
+}
+
+/// Changes the configuration file.
+fn edit(place: &Place, change: impl FnOnce(&mut Value)) {
+    let text = std::fs::read_to_string(place.path().join("dgate.yaml")).unwrap();
+    let mut config = serde_json::from_str(&text).unwrap();
+    change(&mut config);
+    place.write("dgate.yaml", &config.to_string());
+}
+
+/// Gives a node a file with these resources, and waits until it has applied them.
+async fn declare(process: &Process, resources: Value) {
+    insist(process, "GET", "namespace?consistent=true", None).await;
+    edit(process.place(), |config| config["resources"] = resources);
+    let reloads = || {
+        process
+            .output()
+            .matches("configuration file reloaded")
+            .count()
+    };
+    let before = reloads();
+    process.signal("HUP");
+    poll_until(DEADLINE, "the reload", async || reloads() > before).await;
+}
+
+async fn served(process: &Process) -> String {
+    insist(process, "GET", "namespace?consistent=true", None).await;
+    get(process.addr(), "/").await.text()
+}
+
+/// Two nodes that have applied the same file.
+async fn pair(resources: Value) -> (Process, Process) {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let second = learner(&first, &free_address()).await;
+    declare(&first, resources.clone()).await;
+    declare(&second, resources).await;
+    (first, second)
+}
+
+#[tokio::test]
+async fn an_old_file_changes_nothing() {
+    let (a, b) = pair(routes("v1")).await;
+    declare(&a, routes("v2")).await;
+    declare(&b, routes("v1")).await;
+    assert_eq!(served(&b).await, "v2");
+    declare(&a, routes("v1")).await;
+    assert_eq!(served(&b).await, "v1");
+
+    declare(&a, routes("v3")).await;
+    declare(&b, routes("v1")).await;
+    change(&a, "route/default/r", route("api")).await;
+    declare(&b, routes("v3")).await;
+    assert_eq!(served(&b).await, "api");
+}
+
+#[tokio::test]
+async fn a_deletion_is_applied_once() {
+    let (a, b) = pair(routes("v1")).await;
+    declare(&a, json!({})).await;
+    change(&a, "route/default/r", route("api")).await;
+    declare(&b, json!({})).await;
+    assert_eq!(served(&b).await, "api");
+}
+
+#[tokio::test]
+async fn an_old_file_does_not_restore_a_rotated_key() {
+    let ann = |key: &str, group: &str| json!({"consumers": [{"name": "ann", "groups": [group], "credentials": [{"key": key}]}]});
+    let (a, b) = pair(ann("the-old-key-of-ann", "silver")).await;
+    declare(&a, ann("the-new-key-of-ann", "silver")).await;
+    let id = async |node| {
+        let listed = ask(node, "GET", "consumer/default/ann/credential", None).await;
+        listed.json()["items"][0]["id"].as_str().unwrap().to_owned()
+    };
+    let rotated = id(&a).await;
+    declare(&b, ann("the-old-key-of-ann", "gold")).await;
+    let consumer = ask(&b, "GET", "consumer/default/ann", None).await.json();
+    assert_eq!(consumer["groups"], json!(["gold"]));
+    assert_eq!(id(&b).await, rotated);
+}
+
+#[tokio::test]
+async fn a_new_node_does_not_restore_what_the_admin_api_has_deleted() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    declare(&first, routes("v1")).await;
+    insist(&first, "DELETE", "route/default/r", None).await;
+    let second = learner(&first, &free_address()).await;
+    declare(&second, routes("v1")).await;
+    assert_eq!(
+        ask(&second, "GET", "route/default/r", None).await.status,
+        404
+    );
+}
+
+#[tokio::test]
+async fn a_global_plugin_can_use_a_secret_of_the_same_file() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    declare(&first, routes("v1")).await;
+    let place = first.kill();
+    edit(&place, |config| {
+        let header = json!({"add": {"headers": {"x-word": "${secret:word}"}}});
+        config["proxy"]["plugins"] = json!([{"name": "response-transform", "config": header}]);
+        config["resources"]["secrets"] = json!([{"name": "word", "data": "hush"}]);
+    });
+    let first = place.serve(&[]);
+    poll_until(DEADLINE, "the secret", async || {
+        get(first.addr(), "/").await.header("x-word") == Some("hush")
+    })
+    .await;
+    let ready = get(first.admin_addr(), "/readyz").await;
+    assert_eq!(ready.json()["checks"]["configuration"], "ok");
+}
+
+#[tokio::test]
+async fn reports_invalid_resources() {
+    let place = configured(Place::new(), 1, &free_address(), json!({"bootstrap": true}));
+    let invalid = json!({"routes": [{"name": "r", "paths": ["/"], "service": "ghost"}]});
+    edit(&place, |config| config["resources"] = invalid);
+    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(78));
+    let file = place.path().join("dgate.yaml");
+    let built = dgate::DGate::builder().config_file(file).build().await;
+    assert!(
+        built
+            .unwrap_err()
+            .to_string()
+            .contains("take part in a cluster")
+    );
+    let first = place.serve(&[]);
+    poll_until(DEADLINE, "the error", async || {
+        get(first.admin_addr(), "/readyz")
+            .await
+            .text()
+            .contains("ghost")
+    })
+    .await;
+}
