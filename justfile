@@ -51,8 +51,8 @@ cluster DIR="target/cluster":
     wait
 
 # Build the packages in target/dist: a tarball, a .deb, the files of a container image, and checksums
-dist: build
-    dgate/dist/pack target/release/dgate target/dist
+dist:
+    binary=$(dgate/dist/optimize) && dgate/dist/pack "$binary" target/dist
 
 # Run the benchmarks of the packages; docs/performance.md describes how to measure the whole gateway
 bench *ARGS:
@@ -114,7 +114,9 @@ doctest:
 [group('verify')]
 install:
     cargo build --locked -p dgate --bin dgate
-    dgate/dist/test target/debug/dgate
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
+    dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
+    cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
 # Run all tests with the limits of CI
 [group('verify')]
