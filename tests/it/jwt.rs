@@ -296,7 +296,7 @@ async fn reports_errors_in_credentials_and_configurations_with_positions() {
         (
             json!({"key": "k", "secret": SECRET, "public_key": pem}),
             "/public_key",
-            "no public key",
+            "not a public key",
         ),
     ] {
         let credentials = json!({"credentials": [{"key": "1"}, {"jwt": jwt}]});

@@ -20,13 +20,13 @@ use rustls::server::ParsedCertificate;
 #[non_exhaustive]
 pub enum PemError {
     /// The text has no certificate.
-    #[error("holds no PEM certificate: one begins with `-----BEGIN CERTIFICATE-----`")]
+    #[error("contains no PEM certificate: expected `-----BEGIN CERTIFICATE-----`")]
     NoCertificate,
     /// The text has no private key.
-    #[error("holds no PEM private key: one begins with `-----BEGIN PRIVATE KEY-----`")]
+    #[error("contains no PEM private key: expected `-----BEGIN PRIVATE KEY-----`")]
     NoKey,
     /// The text has no public key or several.
-    #[error("does not hold one PEM public key: it begins with `-----BEGIN PUBLIC KEY-----`")]
+    #[error("must contain exactly one PEM public key, starting with `-----BEGIN PUBLIC KEY-----`")]
     NoPublicKey,
     /// The text has a private key instead of a public one.
     #[error("holds a private key instead of a public key")]

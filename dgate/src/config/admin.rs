@@ -277,7 +277,7 @@ impl AdminConfig {
                     [_] => {}
                     [_, second, ..] => wrong(
                         join(auth, second),
-                        "only one of `secret`, `public_key` and `jwks_url`",
+                        "set only one of `secret`, `public_key` and `jwks_url`",
                     ),
                 }
             }

@@ -20,7 +20,7 @@ pub struct ClusterConfig {
     /// Address for the other nodes. Beyond loopback, it needs `tls`.
     #[serde(default = "listen")]
     pub listen: ListenAddr,
-    /// Host and port under which the other nodes reach this one. Default: `listen`.
+    /// Host and port that other nodes use to reach this node. Default: `listen`.
     #[serde(default)]
     pub advertise: Option<String>,
     /// Creates a new cluster with this node, at its first start.
@@ -162,7 +162,7 @@ impl ClusterConfig {
         if shortest >= longest {
             wrong(
                 "/election_timeout",
-                "the first time must be shorter than the second one",
+                "the minimum must be shorter than the maximum",
             );
         }
         if self.heartbeat.get().saturating_mul(2) > shortest.get() {

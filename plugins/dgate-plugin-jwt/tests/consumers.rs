@@ -363,7 +363,7 @@ fn rejects_invalid_credentials() {
         (
             json!({"key": "k", "secret": long, "public_key": rsa.pem()}),
             Some("/public_key"),
-            "no public key",
+            "not a public key",
         ),
         (
             json!({"key": "k", "algorithm": "RS256", "secret": long, "public_key": rsa.pem()}),

@@ -240,7 +240,7 @@ fn trusts_private_authorities_with_ca_cert() {
         &place,
         &with("none.pem"),
         1,
-        &["none.pem: it holds no PEM certificate"],
+        &["none.pem: it contains no PEM certificate"],
     );
     fails(&place, &with("absent.pem"), 1, &["absent.pem: "]);
 }

@@ -215,7 +215,7 @@ pub(super) fn key_of(credential: &JwtCredential) -> Result<Key, FieldError> {
         }
         (false, None, Some(pem)) => Key::pem(algorithm, pem).map_err(|error| ("public_key", error)),
         (true, _, Some(_)) => {
-            let detail = format!("{algorithm} takes a `secret` and no public key");
+            let detail = format!("{algorithm} requires a `secret`, not a public key");
             return wrong("public_key", detail);
         }
         (false, Some(_), _) => {

@@ -89,7 +89,7 @@ fn of_proxy(config: &Config, specs: &[(Spec, String)]) -> Vec<Found> {
         (
             "header_timeout",
             limits.header_timeout == Limit::None,
-            "a request head that never ends holds its connection for ever. Set a time, such as `60s`",
+            "a client that never finishes its request head keeps its connection open forever. Set a timeout, such as `60s`",
         ),
         (
             "idle_timeout",

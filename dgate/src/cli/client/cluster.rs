@@ -18,24 +18,24 @@ const HINT: &str = "`dgate cluster status` lists the nodes";
 pub(in crate::cli) enum Cluster {
     /// Show the nodes, with their roles, revisions and lag
     Status(Status),
-    /// Add a node that waits for it
+    /// Add a running node that has neither `seeds` nor `bootstrap`
     ///
-    /// It gets the state as a learner. `dgate cluster promote` gives it a vote.
+    /// The node joins as a learner. `dgate cluster promote` makes it a voter.
     Add {
         #[command(flatten)]
         node: Node,
         /// `cluster.advertise` of the node, as HOST:PORT
         address: String,
     },
-    /// Remove a node for good; its id cannot be used again
+    /// Remove a node permanently; its id cannot be used again
     Remove(Node),
     /// Give a node a vote
     Promote(Node),
-    /// Take the vote of a node, which then only follows
+    /// Turn a voter into a learner
     Demote(Node),
-    /// Let another node lead
+    /// Make another node the leader
     TransferLeader(Node),
-    /// Create the certificates with which the nodes recognize each other
+    /// Create certificates for mutual TLS between the nodes
     Cert {
         #[command(subcommand)]
         command: Cert,
@@ -60,7 +60,7 @@ pub(in crate::cli) struct Node {
 
 #[derive(clap::Subcommand)]
 pub(in crate::cli) enum Cert {
-    /// Create the authority of a new cluster: ca.pem and ca.key
+    /// Create the certificate authority of a new cluster: ca.pem and ca.key
     ///
     /// Keep ca.key in a safe place. Only `dgate cluster cert node` needs it.
     Init {
@@ -70,7 +70,7 @@ pub(in crate::cli) enum Cert {
     },
     /// Create the certificate and the key of a node: node-ADDRESS.pem and node-ADDRESS.key
     Node {
-        /// The folder with the authority
+        /// Folder with ca.pem and ca.key
         #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
         dir: PathBuf,
         /// IP addresses and host names of the node

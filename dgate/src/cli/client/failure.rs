@@ -234,6 +234,9 @@ impl Problem {
                 "increase admin.max_body in the gateway's configuration, or start it with DGATE_ADMIN__MAX_BODY=64MiB"
                     .clone_into(&mut hint);
             }
+            StatusCode::SERVICE_UNAVAILABLE if self.code == "no_quorum" => {
+                "`dgate cluster status` shows the nodes and their problems".clone_into(&mut hint);
+            }
             StatusCode::SERVICE_UNAVAILABLE => {
                 hint = match &self.retry_after {
                     Some(seconds) => {

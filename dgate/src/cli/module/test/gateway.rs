@@ -191,7 +191,7 @@ fn beside(folder: &Path, name: &str) -> Result<PathBuf, String> {
     let found = all.find(|path| path.is_file());
     // Messages show `./x` without the dot.
     let found = found.map(|path| path.components().collect());
-    found.ok_or_else(|| format!("there is no module `{name}`: neither {name}.ts nor {name}.js"))
+    found.ok_or_else(|| format!("module `{name}` not found: expected {name}.ts or {name}.js"))
 }
 
 /// The service resource. Retries in tests do not wait.

@@ -21,7 +21,7 @@ pub(in crate::cli) struct Test {
     /// Test files, and folders to search for them
     #[arg(value_name = "PATH", default_value = ".", value_hint = clap::ValueHint::AnyPath)]
     paths: Vec<PathBuf>,
-    /// Run only tests whose name, or that of a group around them, contains this text; case is ignored
+    /// Run only tests whose name or group name contains this text; case is ignored
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     filter: Option<String>,
     #[command(flatten)]
