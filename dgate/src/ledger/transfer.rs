@@ -324,6 +324,7 @@ impl Ledger {
         }
         if !batch.is_empty() {
             self.store.write(batch)?;
+            self.store.sync()?;
         }
         inner.file = declares;
         Ok(())

@@ -11,6 +11,9 @@
 //! sled 0.34 needs some additions, which are explained at their code: a real `fdatasync` ([`Inner::flush`]), checksums
 //! and small pages ([`record`]), a count that detects a lost tail ([`open`]), and a check for free disk space
 //! ([`space`]).
+//!
+//! Each batch of sled wakes its I/O threads and writes to the file twice. Small batches therefore wait in memory, and
+//! go to sled as one with the next sync.
 
 mod commit;
 mod open;
@@ -27,10 +30,15 @@ use open::Inner;
 use parking_lot::{Mutex, RwLock};
 use record::{CHUNK, Chunked, Record};
 use space::Space;
+use std::cmp::Ordering;
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Maximum size in bytes of the batches that wait in memory.
+const PENDING: usize = 256 << 10;
 
 /// A store in a directory. Everything that [`sync`](Store::sync) has acknowledged survives `kill -9` and a power
 /// failure. Damage is detected and reported.
@@ -40,6 +48,8 @@ pub struct SledStore {
     inner: RwLock<Option<Arc<Inner>>>,
     /// Held by the current writer.
     writing: Mutex<()>,
+    /// The writes that sled does not have yet. Readers look here first.
+    pending: RwLock<Batch>,
     commit: Commit,
     space: Space,
 }
@@ -62,6 +72,7 @@ impl SledStore {
             path: path.into(),
             inner: RwLock::new(Some(Arc::new(inner))),
             writing: Mutex::new(()),
+            pending: RwLock::default(),
             commit: Commit::starting_at(sequence),
             space,
         })
@@ -71,36 +82,94 @@ impl SledStore {
         open::error(&self.path, error, &self.space)
     }
 
+    /// Visits the entries of sled and the pending writes in one order: `Less` is ascending.
     fn walk(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
         visit: Visit<'_>,
-        next: impl Fn(&mut engine::Iter) -> Option<engine::Result<(engine::IVec, engine::IVec)>>,
+        order: Ordering,
     ) -> Result<(), StoreError> {
         let inner = self.inner.read();
         let inner = inner.as_ref().ok_or(StoreError::Closed)?;
-        let from = record::entry(from);
-        let to = to.map_or(record::END.to_vec(), record::entry);
-        // sled does not handle ranges that end before their start.
-        if from >= to {
+        // Neither sled nor a map handles ranges that end before their start.
+        if to.is_some_and(|to| from >= to) {
             return Ok(());
         }
-        let mut entries = inner.db.range(from..to);
-        while let Some(entry) = next(&mut entries) {
+        let range = (
+            Bound::Included(from),
+            to.map_or(Bound::Unbounded, Bound::Excluded),
+        );
+        // A copy, with the next entry last.
+        let mut pending: Vec<_> = (self.pending.read().writes.range::<[u8], _>(range))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        if order.is_lt() {
+            pending.reverse();
+        }
+        let to = to.map_or(record::END.to_vec(), record::entry);
+        let mut entries = inner.db.range(record::entry(from)..to);
+        while let Some(entry) = match order.is_lt() {
+            true => entries.next(),
+            false => entries.next_back(),
+        } {
             let (stored, value) = entry.map_err(|error| self.error(error))?;
             let Some(key) = record::key_of(&stored) else {
                 continue;
             };
+            let mut replaced = false;
+            while let Some((next, value)) = pending.pop_if(|(next, _)| key.cmp(next) != order) {
+                replaced = next == key;
+                if value.is_some_and(|value| !visit(&next, &value)) {
+                    return Ok(());
+                }
+            }
             let go_on = match record::decode(&stored, &value) {
+                _ if replaced => true,
                 Some(Record::Inline(value)) => visit(key, value),
                 Some(Record::Chunked(at)) => visit(key, &self.join(inner, &stored, at)?),
                 None => return Err(self.damaged(&stored)),
             };
             if !go_on {
+                return Ok(());
+            }
+        }
+        for (key, value) in pending.into_iter().rev() {
+            if value.is_some_and(|value| !visit(&key, &value)) {
                 break;
             }
         }
+        Ok(())
+    }
+
+    /// Gives the pending writes to sled. The caller holds `writing`.
+    fn apply_pending(&self, inner: &Inner) -> Result<(), StoreError> {
+        let pending = self.pending.read();
+        if pending.is_empty() {
+            return Ok(());
+        }
+        // Their writers already have a success, so later writes must not go on without them.
+        self.apply(inner, &pending, self.commit.written())
+            .inspect_err(|error| self.commit.fail(error.to_string()))?;
+        drop(pending);
+        *self.pending.write() = Batch::new();
+        Ok(())
+    }
+
+    /// Gives a batch to sled. The caller holds `writing`.
+    fn apply(&self, inner: &Inner, batch: &Batch, sequence: u64) -> Result<(), StoreError> {
+        let operations = self.operations(inner, batch, sequence)?;
+        let open = self.inner.write();
+        let inner = open.as_ref().ok_or(StoreError::Closed)?;
+        let applied = guarded(|| inner.db.apply_batch(operations));
+        applied.map_err(|error| {
+            // The batch may be partly applied, and must never become durable. Everything acknowledged before is on
+            // disk, so opening the store again restores a valid state.
+            let error = self.error(error);
+            self.commit.fail(error.to_string());
+            error
+        })?;
+        inner.reserve();
         Ok(())
     }
 
@@ -170,6 +239,9 @@ impl Store for SledStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let inner = self.inner.read();
         let inner = inner.as_ref().ok_or(StoreError::Closed)?;
+        if let Some(pending) = self.pending.read().writes.get(key) {
+            return Ok(pending.clone());
+        }
         let stored = record::entry(key);
         let found = inner.db.get(&stored).map_err(|error| self.error(error))?;
         let Some(value) = found else {
@@ -183,7 +255,7 @@ impl Store for SledStore {
     }
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.walk(from, to, visit, Iterator::next)
+        self.walk(from, to, visit, Ordering::Less)
     }
 
     fn scan_back(
@@ -192,7 +264,7 @@ impl Store for SledStore {
         to: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StoreError> {
-        self.walk(from, to, visit, DoubleEndedIterator::next_back)
+        self.walk(from, to, visit, Ordering::Greater)
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
@@ -207,27 +279,28 @@ impl Store for SledStore {
         if batch.is_empty() {
             return Ok(());
         }
-        self.space.check(&self.path, batch.bytes())?;
+        let bytes = self.pending.read().bytes() + batch.bytes();
+        self.space.check(&self.path, bytes)?;
         let sequence = self.commit.written() + 1;
-        let operations = self.operations(&inner, &batch, sequence)?;
-        let open = self.inner.write();
-        let inner = open.as_ref().ok_or(StoreError::Closed)?;
-        let applied = guarded(|| inner.db.apply_batch(operations));
-        applied.map_err(|error| {
-            // The batch may be partly applied, and must never become durable. Everything acknowledged before is on
-            // disk, so opening the store again restores a valid state.
-            let error = self.error(error);
-            self.commit.fail(error.to_string());
-            error
-        })?;
+        if bytes > PENDING {
+            self.apply_pending(&inner)?;
+            self.apply(&inner, &batch, sequence)?;
+        } else {
+            let mut pending = self.pending.write();
+            for (key, value) in batch.writes {
+                pending.set(key, value);
+            }
+        }
         self.commit.set_written(sequence);
-        inner.reserve();
         Ok(())
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         let inner = self.inner.read().clone().ok_or(StoreError::Closed)?;
         let flush = |covers| {
+            let turn = self.writing.lock();
+            self.apply_pending(&inner)?;
+            drop(turn);
             let flushed = guarded(|| inner.flush(covers));
             flushed.map_err(|error| self.error(error))
         };
@@ -253,6 +326,16 @@ impl Store for SledStore {
         // sled may have created files since the store was opened.
         settle(&self.path);
         synced
+    }
+}
+
+impl Drop for SledStore {
+    /// sled flushes when it is dropped.
+    fn drop(&mut self) {
+        let inner = self.inner.read().clone();
+        if let (Some(inner), None) = (inner, self.commit.failed()) {
+            let _ = self.apply_pending(&inner);
+        }
     }
 }
 

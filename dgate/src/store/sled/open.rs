@@ -5,11 +5,11 @@ use super::space::{MARGIN, Space};
 use super::{engine, guarded};
 use crate::store::StoreError;
 use crate::store::folder::{close_to_others, settle};
+use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 
@@ -28,8 +28,8 @@ pub(super) struct Inner {
     /// sled's log, for [`flush`](Inner::flush).
     log: File,
     synced: File,
-    /// The length of the log when space behind its end was last reserved.
-    reserved_at: AtomicU64,
+    /// The length of the log when space behind its end was last reserved, and its number of blocks after that.
+    reserved: Mutex<Option<(u64, u64)>>,
     _lock: File,
 }
 
@@ -52,12 +52,23 @@ impl Inner {
         #[cfg(target_os = "linux")]
         {
             use rustix::fs::{FallocateFlags, fallocate};
-            use std::sync::atomic::Ordering;
-            let Ok(length) = self.log.metadata().map(|log| log.len()) else {
+            use std::os::unix::fs::MetadataExt;
+            /// The call is slow, so it reserves this much more and is repeated when that is used up.
+            const STEP: u64 = 1 << 20;
+            let size = || self.log.metadata().map(|log| (log.len(), log.blocks()));
+            let Ok((length, blocks)) = size() else {
                 return;
             };
-            if self.reserved_at.swap(length, Ordering::Relaxed) != length {
-                let _ = fallocate(&self.log, FallocateFlags::KEEP_SIZE, length, MARGIN / 2);
+            let mut reserved = self.reserved.lock();
+            // When sled truncates the log, the reserved blocks are lost.
+            if reserved.is_none_or(|(at, had)| length > at + STEP || blocks < had) {
+                let _ = fallocate(
+                    &self.log,
+                    FallocateFlags::KEEP_SIZE,
+                    length,
+                    MARGIN / 2 + STEP,
+                );
+                *reserved = size().ok().map(|(_, blocks)| (length, blocks));
             }
         }
     }
@@ -154,7 +165,7 @@ pub(super) fn open(
             db,
             log,
             synced,
-            reserved_at: AtomicU64::new(u64::MAX),
+            reserved: Mutex::default(),
             _lock: lock,
         };
         inner.reserve();

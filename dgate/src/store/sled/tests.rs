@@ -68,6 +68,10 @@ fn behaves_like_a_sorted_map_also_after_reopening() {
             store = SledStore::open(dir.path(), Duration::from_secs(30)).unwrap();
         }
         assert_eq!(all(&store), all(&model), "round {round}");
+        for n in 0..60 {
+            let key = format!("{}/{n}", round % 4).into_bytes();
+            assert_eq!(store.get(&key).unwrap(), model.get(&key).unwrap());
+        }
         let (from, to) = (dice.below(5).to_string(), dice.below(5).to_string());
         let range = |store: &dyn Store| {
             let mut keys = Vec::new();
@@ -98,6 +102,14 @@ fn behaves_like_a_sorted_map_also_after_reopening() {
         .sum::<usize>();
     let inner = store.inner.read().clone().unwrap();
     assert_eq!(inner.db.len(), needed + 2);
+}
+
+#[test]
+fn writes_without_a_sync_survive_a_drop() {
+    let dir = tempfile::tempdir().unwrap();
+    put(&opened(&dir), b"a", b"1").unwrap();
+    let store = SledStore::open(dir.path(), Duration::from_secs(30)).unwrap();
+    assert_eq!(store.get(b"a").unwrap().unwrap(), b"1");
 }
 
 #[test]
@@ -210,6 +222,7 @@ fn detects_flipped_bits_on_read_and_open() {
         let value = vec![b'x'; if large { 3 * CHUNK } else { 100 }];
         put(&store, b"route/default/a", &value).unwrap();
         put(&store, b"route/default/b", b"sound").unwrap();
+        store.sync().unwrap();
         let inner = store.inner.read().clone().unwrap();
         let mut entries = inner.db.iter().map(Result::unwrap);
         let (key, value) = entries.find(|(_, value)| value.len() > 100).unwrap();
