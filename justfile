@@ -110,12 +110,12 @@ rustdoc:
 doctest:
     cargo test --doc --workspace --locked
 
-# Test the tarball, the .deb, `cargo install` and the program in the README with an unoptimized build
+# Test the training traffic, the packages, `cargo install` and the program in the README with an unoptimized build
 [group('verify')]
 install:
     cargo build --locked -p dgate --bin dgate
-    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
 # Run all tests with the limits of CI
