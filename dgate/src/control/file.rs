@@ -144,7 +144,7 @@ impl Control {
     ) -> Result<(Vec<Op>, Vec<Key>), LedgerError> {
         let before = self.ledger.file();
         // A node that joins a cluster has no list yet. The history shows what others have applied and deleted.
-        let deleted = match before.is_empty() && !items.is_empty() && self.ledger.log().is_some() {
+        let deleted = match !items.is_empty() && self.ledger.is_new_to_files()? {
             true => self.ledger.deleted_declarations(AUTHOR)?,
             false => BTreeMap::new(),
         };

@@ -32,6 +32,12 @@ impl Ledger {
         self.inner.lock().file.clone()
     }
 
+    /// Whether this is a node of a cluster whose configuration file has never declared anything.
+    pub(crate) fn is_new_to_files(&self) -> Result<bool, LedgerError> {
+        let empty = self.log().is_some() && self.file().is_empty();
+        Ok(empty && self.store.get(layout::HAD_FILE)?.is_none())
+    }
+
     /// Set until the configuration file is applied for the first time after an upgrade from format 1.
     pub(crate) fn former_file(&self) -> Option<FormerFile> {
         self.inner.lock().meta.former_file.clone()

@@ -12,6 +12,8 @@ const DOCUMENTS: &str = "document/";
 const EXPIRIES: &str = "expiry/";
 /// The declarations of this node's configuration file. Other nodes have no copy.
 pub(super) const FILE: &str = "file/";
+/// Exists once the configuration file of this cluster node has declared something.
+pub(super) const HAD_FILE: &[u8] = b"had_file";
 /// The position in the log of a cluster.
 pub(super) const POSITION: &[u8] = b"position";
 pub(super) const ROLLOUTS: &str = "rollout/";

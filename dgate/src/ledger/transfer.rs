@@ -319,6 +319,9 @@ impl Ledger {
         let mut inner = self.inner.lock();
         let mut batch = Batch::new();
         super::file::write(&mut batch, &inner.file, &declares);
+        if !batch.is_empty() {
+            batch.put(layout::HAD_FILE, "");
+        }
         if inner.meta.former_file.take().is_some() {
             batch.put(layout::META, to_bytes(&inner.meta));
         }

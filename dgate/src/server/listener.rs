@@ -118,11 +118,19 @@ fn socket(addr: SocketAddr, only_v6: bool, reuse_port: bool) -> io::Result<Socke
     Ok(socket)
 }
 
+/// [`UNSENT`], or the limit of the system if the operator has set a lower one.
+#[cfg(target_os = "linux")]
+fn unsent_limit() -> u32 {
+    let system = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_notsent_lowat").ok();
+    let system = system.and_then(|text| text.trim().parse::<u32>().ok());
+    system.map_or(UNSENT, |limit| limit.min(UNSENT))
+}
+
 /// Sets options that accepted connections inherit, which saves system calls for each of them.
 fn pass_on(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_notsent_lowat(UNSENT)?;
+    socket.set_tcp_notsent_lowat(unsent_limit())?;
     socket.set_tcp_keepalive(&KEEP_ALIVE)
 }
 

@@ -412,7 +412,14 @@ impl Builder {
             let brings = |file: &Declared<'_>| control.compiles_alone(file.bundle);
             let is_new = control.state().revision() == 0
                 && config.cluster.as_ref().is_some_and(|c| !c.bootstrap);
-            if !(is_new || config.cluster.is_some() && declared.as_ref().is_some_and(brings)) {
+            let has_secret = |plugin: &config::PluginUse| {
+                crate::ledger::secrets(&plugin.config.to_string())
+                    .next()
+                    .is_some()
+            };
+            let may_arrive =
+                is_new || config.cluster.is_some() && declared.as_ref().is_some_and(brings);
+            if !(may_arrive && globals.plugins.iter().any(has_secret)) {
                 let found = rejection.into_diagnostics();
                 return Err(StartError::Config(ConfigError::placed(
                     self.source.as_deref(),

@@ -103,6 +103,25 @@ async fn a_new_node_does_not_restore_what_the_admin_api_has_deleted() {
 }
 
 #[tokio::test]
+async fn a_resource_that_returns_to_the_file_is_written() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    declare(&first, routes("v1")).await;
+    insist(&first, "DELETE", "route/default/r", None).await;
+    declare(&first, json!({})).await;
+    declare(&first, routes("v1")).await;
+    assert_eq!(served(&first).await, "v1");
+}
+
+#[test]
+fn a_new_node_does_not_start_with_an_unknown_global_plugin() {
+    let place = configured(Place::new(), 2, &free_address(), json!({}));
+    edit(&place, |config| {
+        config["proxy"]["plugins"] = json!([{"name": "ghost"}])
+    });
+    assert_eq!(place.run(&["serve"]).code, Some(78));
+}
+
+#[tokio::test]
 async fn a_global_plugin_can_use_a_secret_of_the_same_file() {
     let first = node(1, &free_address(), json!({"bootstrap": true}));
     declare(&first, routes("v1")).await;
