@@ -8,7 +8,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Sleep, sleep};
 
 /// A streaming body. axum and tower-http use the same type.
 pub type Body = axum_core::body::Body;
@@ -98,10 +98,19 @@ impl<G: Send + Unpin + 'static> http_body::Body for Held<G> {
 /// # }
 /// ```
 pub fn patient(body: Body, limit: Option<Duration>) -> Body {
+    limit_pauses(body, limit, |limit| {
+        let cause = format!("no data of the request body for {limit:?}");
+        Error::new(ErrorKind::RequestTimeout).with_cause(cause)
+    })
+}
+
+/// A body that fails with the result of `error` if its reader waits longer than `limit` for a frame.
+pub fn limit_pauses(body: Body, limit: Option<Duration>, error: fn(Duration) -> Error) -> Body {
     match limit {
         Some(limit) if !body.is_end_stream() => Body::new(Patient {
             body,
             limit,
+            error,
             sleep: None,
         }),
         _ => body,
@@ -111,6 +120,7 @@ pub fn patient(body: Body, limit: Option<Duration>) -> Body {
 struct Patient {
     body: Body,
     limit: Duration,
+    error: fn(Duration) -> Error,
     /// Set while the body waits for a frame.
     sleep: Option<Pin<Box<Sleep>>>,
 }
@@ -125,17 +135,13 @@ impl http_body::Body for Patient {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = &mut *self;
         if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) {
-            if let Some(sleep) = &mut this.sleep {
-                sleep.as_mut().reset(Instant::now() + this.limit);
-            }
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+            this.sleep = None;
+            return Poll::Ready(frame.map(|frame| frame.map_err(axum_core::Error::into_inner)));
         }
         let limit = this.limit;
         let sleep = this.sleep.get_or_insert_with(|| Box::pin(sleep(limit)));
         ready!(sleep.as_mut().poll(cx));
-        let cause = format!("no data of the request body for {limit:?}");
-        let error = Error::new(ErrorKind::RequestTimeout).with_cause(cause);
-        Poll::Ready(Some(Err(error.into())))
+        Poll::Ready(Some(Err((this.error)(limit).into())))
     }
 
     fn is_end_stream(&self) -> bool {
