@@ -323,7 +323,7 @@ impl Builder {
 
     pub(crate) fn build_now(mut self) -> Result<DGate, StartError> {
         #[cfg(feature = "tls")]
-        make_first_random_bytes();
+        let _random = super::random::WarmUp::start();
         self = self.load()?;
         let config = self.config.unwrap_or_default();
         if config.cluster.is_some() && !self.joins_cluster {
@@ -434,17 +434,4 @@ impl Builder {
         }
         Ok(gateway)
     }
-}
-
-/// The first random bytes of the cryptographic library may take 50 ms, because it collects entropy from CPU timing
-/// unless it is built without that. This runs in parallel to the start, and not in the first TLS handshake.
-#[cfg(feature = "tls")]
-fn make_first_random_bytes() {
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| {
-        // If no thread can be started, the first handshake does it.
-        let _ = std::thread::Builder::new()
-            .name("dgate-random".to_owned())
-            .spawn(|| aws_lc_rs::rand::fill(&mut [0; 1]));
-    });
 }

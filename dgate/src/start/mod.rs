@@ -9,6 +9,8 @@ pub(crate) mod demo;
 pub(crate) mod listeners;
 #[cfg(feature = "cli")]
 pub(crate) mod logging;
+#[cfg(feature = "tls")]
+mod random;
 #[cfg(feature = "cli")]
 pub(crate) mod reload;
 #[cfg(feature = "cli")]
