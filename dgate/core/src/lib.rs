@@ -5,7 +5,7 @@
 //!
 //! | Floor | Modules | Subject |
 //! | --- | --- | --- |
-//! | 0 | [`alive`] [`batch`] [`mod@body`] [`consumer`] [`error`] [`exchange`] [`key`] [`metrics`] [`pem`] [`quota`] [`target`] [`units`] | basic types |
+//! | 0 | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`error`] [`exchange`] [`key`] [`metrics`] [`pem`] [`quota`] [`target`] [`units`] | basic types |
 //! | 1 | [`authenticate`] [`password`] [`pipeline`] [`reply`] | authentication, boxed stacks, error responses |
 //! | 2 | [`layer`] | traffic layers, one per file |
 //! | 3 | [`hook`] [`mod@plugin`] [`registry`] [`transform`] | the five hooks and native plugins |
@@ -14,6 +14,8 @@
 pub mod alive;
 pub mod batch;
 pub mod body;
+#[doc(hidden)]
+pub mod buffer;
 pub mod consumer;
 pub mod error;
 pub mod exchange;

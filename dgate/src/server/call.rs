@@ -1,12 +1,11 @@
-//! Passes an HTTP/1 request through the handler, and records its start, its response and its end for the connection.
+//! Passes a request from hyper through the handler, and records its start, its response and its end for the connection.
 
 use super::conn::Handler;
-use super::events::{self, Events};
 use super::info::ConnInfo;
 use super::rest::LITTLE;
+use super::state::ConnState;
 use super::upload::Upload;
 use bytes::Bytes;
-use dgate_core::Body;
 use dgate_core::reply::BodyRefused;
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
@@ -38,7 +37,6 @@ impl<H: Handler> Service<Request<Incoming>> for Calls<H> {
         // Counted before the handler runs, so that the request is also closed if the handler panics.
         let running = Running::begin(&self.info, has_body);
         let connect = req.method() == Method::CONNECT;
-        let plain = events::suits_request(&req);
         let expected = has_body && req.headers().contains_key(EXPECT);
         let conn = has_body.then(|| self.info.state.clone());
         if let Some(conn) = &conn {
@@ -50,7 +48,6 @@ impl<H: Handler> Service<Request<Incoming>> for Calls<H> {
             inner: self.handler.call(&self.info, req),
             running: Some(running),
             connect,
-            plain,
         }
     }
 }
@@ -79,8 +76,6 @@ pin_project! {
         inner: F,
         running: Option<Running>,
         connect: bool,
-        // Whether the response may be sent as `Events`.
-        plain: bool,
     }
 }
 
@@ -98,43 +93,37 @@ where
             .running
             .take()
             .expect("a future is not polled after it was ready");
-        let state = &running.0.state;
         let tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS
             || (*this.connect && response.status().is_success());
-        // If much of the body is unread, the connection closes. The client must know this, or it would send its next
-        // request.
-        let unread = response.extensions().get::<BodyRefused>().is_some()
-            || state.leaves_body(response.status());
-        if unread {
-            state.set_closing();
-        }
-        if state.is_closing() && !tunnel {
-            response.headers_mut().insert(CONNECTION, CLOSE);
-        }
-        state.answer_begins(tunnel);
-        if *this.plain && events::suits_response(&response) && state.has_read_body() {
-            let state = state.clone();
-            return Poll::Ready(Ok(response.map(|body| {
-                state.leave_events(Events::new(Body::new(body), running));
-                Tracked {
-                    body: None,
-                    failed: None,
-                }
-            })));
-        }
+        settle_connection(&mut response, &running.0.state, tunnel);
         Poll::Ready(Ok(response.map(|body| Tracked {
-            body: Some((body, running)),
+            body,
+            _running: running,
             failed: None,
         })))
     }
 }
 
-const CLOSE: HeaderValue = HeaderValue::from_static("close");
+/// Records the start of an HTTP/1 response, and tells the client if the connection closes after it.
+pub(super) fn settle_connection<B>(response: &mut Response<B>, state: &ConnState, tunnel: bool) {
+    // If much of the body is unread, the connection closes. The client must know this, or it would send its next
+    // request.
+    if response.extensions().get::<BodyRefused>().is_some() || state.leaves_body(response.status())
+    {
+        state.set_closing();
+    }
+    if state.is_closing() && !tunnel {
+        let close = HeaderValue::from_static("close");
+        // This fails only if a handler has filled the map. The connection closes anyway.
+        let _ = response.headers_mut().try_insert(CONNECTION, close);
+    }
+    state.answer_begins(tunnel);
+}
 
 /// The response body. Its end is the end of the exchange.
 pub(super) struct Tracked<B> {
-    /// `None` if the connection sends it as [`Events`]. hyper then sees a body that is never ready.
-    body: Option<(B, Running)>,
+    body: B,
+    _running: Running,
     /// The error of the body, reported one poll later. When a body fails, hyper drops everything that it has not
     /// written yet. Without the delay, the client would not even get the head of a response whose body fails at once.
     failed: Option<axum_core::Error>,
@@ -155,10 +144,7 @@ where
         if let Some(failed) = self.failed.take() {
             return Poll::Ready(Some(Err(failed)));
         }
-        let Some((body, _)) = &mut self.body else {
-            return Poll::Pending;
-        };
-        match Pin::new(body).poll_frame(cx) {
+        match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(Some(Err(failed))) => {
                 self.failed = Some(failed);
                 cx.waker().wake_by_ref();
@@ -169,16 +155,10 @@ where
     }
 
     fn is_end_stream(&self) -> bool {
-        self.failed.is_none()
-            && self
-                .body
-                .as_ref()
-                .is_some_and(|(body, _)| body.is_end_stream())
+        self.failed.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body
-            .as_ref()
-            .map_or_else(SizeHint::default, |(body, _)| body.size_hint())
+        self.body.size_hint()
     }
 }

@@ -1,16 +1,14 @@
-//! One client connection, from its first byte to the last: HTTP/1.1 and HTTP/1.0 by hyper, or HTTP/2, under the timers,
-//! limits and drain of the gateway.
+//! One client connection, from its first byte to the last: HTTP/1 or HTTP/2, under the timers, limits and drain of the
+//! gateway.
 //!
 //! ```text
-//!   Waiting ── first bytes ──▶ Http1 ──▶ Closing ──▶ Over
-//!      ▲          └──────────▶ Http2 ───────────────▶ ▲
-//!      └──── idle for a while ──┘ (Http1 only)
+//!   Hyper ◀──▶ Direct ──▶ Http2
+//!     └──▶ Closing ◀┘       │
+//!             └──▶ Over ◀───┘
 //! ```
 //!
-//! A connection that waits has no hyper state, which is 17 KiB of buffers and the room for the handler's future. This
-//! is so before its first byte, after the first response, and when it has been idle for a moment. A second request soon
-//! after the first shows that the connection is in use. From then on it keeps its state until a tick finds it idle.
-//! An event stream has no hyper state either: after its head, `Http1` changes to `Events`, and then to `Waiting`.
+//! A connection waits in `Direct`, where it has no buffers, and serves [usual requests](super::direct) there. hyper
+//! serves all other HTTP/1 requests.
 //!
 //! `drive.rs` has the protocols and the changes between these states, `timers.rs` the limits on time.
 //!
@@ -26,8 +24,8 @@ mod drive;
 mod timers;
 
 use super::call::Calls;
+use super::direct::Direct;
 use super::drain::{Guard, Level};
-use super::events::Events;
 use super::farewell::Farewell;
 use super::http2::Http2;
 use super::info::{ConnInfo, ConnLimits};
@@ -88,8 +86,9 @@ where
     let wire = Wire::new(stream, info.clone(), timers::patience(&limits));
     Connection {
         core: Core {
-            state: State::Waiting {
+            state: State::Direct {
                 wire,
+                exchange: None,
                 calls: Calls {
                     handler,
                     info: info.clone(),
@@ -101,7 +100,6 @@ where
             guard,
             drained: None,
             leaving: false,
-            eager: true,
             head_since: None,
             quiet_since: Some(now),
             rearm: None,
@@ -186,8 +184,6 @@ struct Core<S, H: Handler> {
     drained: Option<Instant>,
     /// HTTP/2: GOAWAY has been sent.
     leaving: bool,
-    /// No two requests were close together yet: park after a response, not after some ticks.
-    eager: bool,
     head_since: Option<Instant>,
     quiet_since: Option<Instant>,
     /// A deadline set during a poll, perhaps earlier than that of the timer.
@@ -201,21 +197,18 @@ struct Core<S, H: Handler> {
     progress: u32,
 }
 
-type Http1<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, Calls<H>>;
+type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, Calls<H>>;
 
 /// The larger states are boxed: a connection that waits needs a hundredth of their memory.
 enum State<S, H: Handler> {
-    Waiting {
+    Direct {
         wire: Wire<S>,
         calls: Calls<H>,
+        /// `None` while the connection waits.
+        exchange: Option<Pin<Box<Direct<H>>>>,
     },
-    Http1(Box<Http1<S, H>>),
+    Hyper(Box<Hyper<S, H>>),
     Http2(Box<Http2<Wire<S>, H>>),
-    Events {
-        wire: Wire<S>,
-        calls: Calls<H>,
-        events: Box<Events>,
-    },
     Closing(Box<Farewell<S>>),
     Over,
 }
@@ -223,6 +216,5 @@ enum State<S, H: Handler> {
 impl<S, H: Handler> Drop for Core<S, H> {
     fn drop(&mut self) {
         self.info.state.rest().close();
-        drop(self.info.state.take_events());
     }
 }

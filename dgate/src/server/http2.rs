@@ -12,6 +12,7 @@ pub(super) use window::Meter;
 
 use super::call::{Calls, Running};
 use super::conn::Handler;
+use super::date;
 use super::info::{ConnInfo, ConnLimits};
 use super::upload::Upload;
 use bytes::Bytes;
@@ -22,12 +23,11 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
-use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use window::{SIZES, Windows};
@@ -357,7 +357,7 @@ fn settle(headers: &mut HeaderMap, body: &impl Body) {
         }
     }
     if !headers.contains_key(DATE) {
-        headers.insert(DATE, date());
+        headers.insert(DATE, date::with(HeaderValue::clone));
     }
     if !headers.contains_key(CONTENT_LENGTH)
         && !body.is_end_stream()
@@ -365,20 +365,4 @@ fn settle(headers: &mut HeaderMap, body: &impl Body) {
     {
         headers.insert(CONTENT_LENGTH, length.into());
     }
-}
-
-/// The value of `Date`, formatted once a second.
-fn date() -> HeaderValue {
-    thread_local! { static LAST: RefCell<Option<(u64, HeaderValue)>> = const { RefCell::new(None) }; }
-    let now = SystemTime::now();
-    let second = now.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-    LAST.with_borrow_mut(|last| match last {
-        Some((of, date)) if *of == second => date.clone(),
-        _ => {
-            let date = HeaderValue::try_from(httpdate::fmt_http_date(now));
-            let date = date.expect("dates are ASCII");
-            *last = Some((second, date.clone()));
-            date
-        }
-    })
 }

@@ -62,6 +62,16 @@ pub struct ConnLimits {
     pub extended_connect: bool,
 }
 
+/// Added to the limit for heads, so that [`check_limits`] answers: separators, the version, a long method.
+pub(super) const HEAD_SLACK: usize = 4 * 1024;
+
+impl ConnLimits {
+    /// Maximum size of an HTTP/1 head that is parsed.
+    pub(super) fn max_head(&self) -> usize {
+        self.max_header_bytes + self.max_uri + HEAD_SLACK
+    }
+}
+
 /// Rejects a request whose target, or whose number or size of headers, exceeds `limits`.
 pub fn check_limits<B>(req: &Request<B>, limits: &ConnLimits) -> Result<(), StatusCode> {
     // The usual origin-form first, whose length equals that of `path_and_query`.

@@ -3,8 +3,9 @@
 
 mod call;
 mod conn;
+mod date;
+mod direct;
 mod drain;
-mod events;
 mod farewell;
 mod http2;
 mod info;

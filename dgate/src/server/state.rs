@@ -1,7 +1,6 @@
 //! The state of a connection, shared by its tasks: the phase of the exchange, the counters for the timers of `conn.rs`,
 //! and the interim responses that wait to be written.
 
-use super::events::Events;
 use super::rest::Rest;
 use futures_util::task::AtomicWaker;
 use http::{HeaderMap, StatusCode};
@@ -37,7 +36,7 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(super) enum Reading {
-    /// The request has no body.
+    /// The request has no body, or all of it arrived with the head.
     Nothing = 0,
     /// The handler has the body.
     Open = 1,
@@ -63,8 +62,6 @@ pub(super) struct ConnState {
     /// The body is so short that the connection reads it to its end if the handler does not.
     little: AtomicBool,
     rest: Rest,
-    /// The body of an event stream, until hyper has sent the head.
-    events: Mutex<Option<Box<Events>>>,
     /// The last write, or the flush after it, is pending.
     blocked: AtomicBool,
     /// The next flush or pending write checks whether the client is still there.
@@ -154,7 +151,7 @@ impl ConnState {
         self.progress.store(next, Relaxed);
     }
 
-    /// Everything written has left hyper and the stream.
+    /// Everything written has left the stream.
     #[inline]
     pub(super) fn note_flushed(&self) {
         if self.phase.load(Relaxed) == Phase::Done as u8 {
@@ -162,7 +159,7 @@ impl ConnState {
         }
     }
 
-    /// Whether the last request had a body, the rest of which may still arrive when the connection closes.
+    /// Whether the last request that hyper has read had a body.
     pub(super) fn had_body(&self) -> bool {
         self.reading.load(Relaxed) != Reading::Nothing as u8
     }
@@ -200,15 +197,6 @@ impl ConnState {
         // The client was too slow, so the connection does not wait for it again.
         let late = status == StatusCode::REQUEST_TIMEOUT;
         !self.has_read_body() && (late || !self.little.load(Relaxed))
-    }
-
-    /// Stores an event stream for the connection. It refers to this state, so the connection must take it in any case.
-    pub(super) fn leave_events(&self, events: Box<Events>) {
-        *self.events.lock() = Some(events);
-    }
-
-    pub(super) fn take_events(&self) -> Option<Box<Events>> {
-        self.events.lock().take()
     }
 
     /// Asks for a check whether the client is still there.

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bounds;
+mod direct;
 mod drains;
 mod exchanges;
 mod refusals;

@@ -4,6 +4,7 @@
 //! usually taken by the connection's own task, which would then run once more for nothing, handler included. An
 //! [`Upload`] therefore suppresses the wake-up after the last frame.
 
+use super::direct::Reader;
 use super::http2::Meter;
 use super::state::{ConnState, Reading};
 use bytes::Bytes;
@@ -40,11 +41,12 @@ impl Wake for ConnState {
 pub struct Upload(Source);
 
 enum Source {
+    Direct(Reader),
     Http1(Alone),
     Http2(Stream),
 }
 
-/// An HTTP/1 body.
+/// An HTTP/1 body from hyper.
 struct Alone {
     /// `None` after the unread part was returned to the connection.
     body: Option<Incoming>,
@@ -78,6 +80,11 @@ impl Upload {
             begun: false,
             ended: false,
         }))
+    }
+
+    /// The body of a usual HTTP/1.1 request.
+    pub(super) fn of_reader(body: Reader) -> Self {
+        Self(Source::Direct(body))
     }
 
     /// An HTTP/2 body with its declared length, if any.
@@ -164,6 +171,7 @@ impl Body for Upload {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         match &mut self.0 {
+            Source::Direct(body) => body.poll(cx).map_ok(Frame::data).map_err(Into::into),
             Source::Http1(body) => body.poll_frame(cx).map_err(Into::into),
             Source::Http2(body) => body.poll_frame(cx).map_err(Into::into),
         }
@@ -171,6 +179,7 @@ impl Body for Upload {
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
+            Source::Direct(body) => body.left() == 0,
             Source::Http1(body) => body.body.as_ref().is_none_or(Body::is_end_stream),
             Source::Http2(body) => body.meter.is_none() || body.body.is_end_stream(),
         }
@@ -178,6 +187,7 @@ impl Body for Upload {
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
+            Source::Direct(body) => SizeHint::with_exact(body.left()),
             Source::Http1(Alone {
                 body: Some(body), ..
             }) => body.size_hint(),

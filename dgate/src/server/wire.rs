@@ -1,12 +1,12 @@
-//! The socket of a client as hyper and h2 see it, with what they cannot do at this level.
+//! The socket of a client as the HTTP implementations see it, with what they cannot do at this level.
 //!
 //! A [`Wire`] is between the HTTP implementation and the stream (TCP or TLS). It recognizes the protocol, keeps the
 //! [`Phase`] of the connection for the timers of `conn.rs`, writes interim responses, and holds back the empty error
 //! responses of hyper so that complete ones can be sent. It also finds out whether the client is still there. A
-//! [`Farewell`](super::farewell::Farewell) closes the connection when hyper has released the stream.
+//! [`Farewell`](super::farewell::Farewell) closes the connection at the end.
 //!
 //! For each request this costs a few relaxed loads and stores, and no system call, allocation or wake-up. One read
-//! takes the head and recognizes the protocol; the bytes are replayed to hyper.
+//! takes the head and recognizes the protocol; hyper and h2 get these bytes again.
 
 use super::info::ConnInfo;
 use super::protocol::{Begin, Expect, protocol};
@@ -16,6 +16,7 @@ use super::target::Line;
 use bytes::{Buf, Bytes};
 use dgate_core::alive::Watch;
 use dgate_core::batch::{self, BatchedStream};
+use dgate_core::buffer;
 use http::StatusCode;
 use socket2::SockRef;
 use std::io::{self, IoSlice};
@@ -30,8 +31,10 @@ use tokio::net::TcpStream;
 
 /// The first bytes of every HTTP/1 response.
 const STATUS_LINE: &[u8] = b"HTTP/1.";
-/// Room on the stack for the first read: most heads fit, and the rest goes straight to hyper.
-const FIRST_READ: usize = 2048;
+/// Room on the stack for the read that checks whether the client is still there.
+const LOOK_AHEAD: usize = 2048;
+/// With so many unused bytes, that check reads no more.
+const MOST_AHEAD: usize = 8 * 1024;
 
 /// A stream that connections are served on.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
@@ -58,13 +61,13 @@ impl<S: Transport> Transport for tokio_rustls::server::TlsStream<S> {
     }
 }
 
-/// A stream between hyper or h2 and the socket. After an upgrade, `Upgraded::downcast` returns it inside hyper-util's
+/// A stream between HTTP and the socket. After an upgrade, `Upgraded::downcast` returns it inside hyper-util's
 /// `TokioIo`.
 #[derive(Debug)]
 pub(super) struct Wire<S> {
     stream: S,
     info: Arc<ConnInfo>,
-    /// Has been read, but hyper has not seen it yet.
+    /// Has been read, but not used yet.
     ahead: Bytes,
     eof: bool,
     /// HTTP/2: the number of requests when the end of the stream was last held back.
@@ -102,6 +105,22 @@ impl<S> Wire<S> {
         self.eof
     }
 
+    /// The bytes that were read, but not used yet.
+    pub(super) fn unread(&mut self) -> &mut Bytes {
+        &mut self.ahead
+    }
+
+    /// Takes at most this number of unread bytes.
+    pub(super) fn take_unread(&mut self, most: u64) -> Bytes {
+        match usize::try_from(most) {
+            Ok(most) if most < self.ahead.len() => self.ahead.split_to(most),
+            // An empty slice would keep its buffer.
+            _ => Some(take(&mut self.ahead))
+                .filter(|all| !all.is_empty())
+                .unwrap_or_default(),
+        }
+    }
+
     /// Copied: a slice, even an empty one, would hold hyper's whole buffer.
     pub(super) fn replay(&mut self, bytes: &[u8]) {
         self.ahead = [bytes, &self.ahead].concat().into();
@@ -127,21 +146,37 @@ impl<S: Transport> Wire<S> {
                 }
                 return Poll::Ready(Ok(begin));
             }
-            let mut room = [const { MaybeUninit::<u8>::uninit() }; FIRST_READ];
-            let mut buf = ReadBuf::uninit(&mut room);
-            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buf))?;
-            let new = buf.filled();
+            let new = ready!(buffer::poll_read(&mut self.stream, cx))?;
             if new.is_empty() {
                 self.eof = true;
                 return Poll::Ready(Ok(Begin::Nothing));
             }
             self.info.state.set_phase(Phase::Head);
             self.ahead = if self.ahead.is_empty() {
-                Bytes::copy_from_slice(new)
+                new
             } else {
-                [&self.ahead, new].concat().into()
+                [&self.ahead[..], &new].concat().into()
             };
         }
+    }
+
+    /// Reads between 1 and `most` bytes of a body.
+    ///
+    /// # Errors
+    /// The stream has failed or ended.
+    pub(super) fn poll_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        most: u64,
+    ) -> Poll<io::Result<Bytes>> {
+        if self.ahead.is_empty() {
+            self.ahead = ready!(buffer::poll_read(&mut self.stream, cx))?;
+        }
+        if self.ahead.is_empty() {
+            self.eof = true;
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        Poll::Ready(Ok(self.take_unread(most)))
     }
 
     /// Sends interim responses first, and holds back a refusal of hyper's own.
@@ -242,17 +277,17 @@ impl<S: Transport> Wire<S> {
         self.check()?;
         let state = &self.info.state;
         let phase = state.phase();
-        if matches!(phase, Phase::Http2 | Phase::Tunnel) || !self.ahead.is_empty() {
+        if matches!(phase, Phase::Http2 | Phase::Tunnel) || self.ahead.len() >= MOST_AHEAD {
             return Ok(());
         }
         if !self.eof {
-            let mut room = [const { MaybeUninit::<u8>::uninit() }; FIRST_READ];
+            let mut room = [const { MaybeUninit::<u8>::uninit() }; LOOK_AHEAD];
             let mut buf = ReadBuf::uninit(&mut room);
             if let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
                 read?;
                 self.eof = buf.filled().is_empty();
                 state.set_ended(self.eof);
-                self.ahead = Bytes::copy_from_slice(buf.filled());
+                self.ahead = [&self.ahead, buf.filled()].concat().into();
             }
             return Ok(());
         }
@@ -364,7 +399,7 @@ impl<S: Transport> AsyncWrite for Wire<S> {
         self.stream.is_write_vectored()
     }
 
-    /// hyper flushes when its write buffer is empty, so that a finished response is out after this.
+    /// Writers flush when they have written everything, so a finished response is out after this.
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
@@ -383,7 +418,7 @@ impl<S: Transport> AsyncWrite for Wire<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// On HTTP/1, a [`Farewell`](super::farewell::Farewell) closes the connection when hyper has released the stream.
+    /// On HTTP/1, a [`Farewell`](super::farewell::Farewell) closes the connection at the end.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         match this.info.state.phase() {

@@ -476,7 +476,7 @@ impl Drop for Recorded {
         if self.done.is_none() {
             return;
         }
-        // hyper drops a body after its last frame without polling for the end, and never reads the body for a HEAD
+        // Servers drop a body after its last frame without polling for the end, and never read the body for a HEAD
         // request.
         let unread = self.bytes == 0 && self.exact.is_some();
         let whole = self.body.is_end_stream() || self.expected == Some(self.bytes) || unread;

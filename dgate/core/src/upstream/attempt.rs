@@ -55,7 +55,7 @@ impl Upstream {
                     match upstream.retry() {
                         // Each retry chooses a target again.
                         Some(policy) => {
-                            retry::run_from(policy, &ctx, &parts.method, &source, attempt).await
+                            retry::run_from(policy, &ctx, &parts.method, &source, &attempt).await
                         }
                         None => attempt(body).await.map_err(|e| e.after(1)),
                     }
@@ -100,31 +100,35 @@ impl Upstream {
     ) -> Result<Response, Error> {
         let progress = work.progress;
         let mut changed = None;
-        let named = match ctx.take_target() {
-            Some(target) => Some(target),
-            None => match hook::fetch(ctx, parts, &mut changed).await? {
-                Ok(target) => target,
-                Err(reply) => return Ok(reply),
-            },
-        };
-        if changed.is_some() {
-            // Without prepared headers, an attempt copies those of its head.
-            progress.lock().next = None;
-        }
-        let parts = changed.as_deref().unwrap_or(parts);
-        let balanced = named.is_none();
-        let endpoint = match named {
-            Some(target) => {
-                let endpoint = self.dynamic(target)?;
-                if let Some(watch) = &endpoint.watch {
-                    Self::visit(watch, progress)?;
-                }
-                endpoint
+        // The block keeps the target out of the state of this future.
+        let (parts, endpoint, balanced) = {
+            let named = match ctx.take_target() {
+                Some(target) => Some(target),
+                None => match hook::fetch(ctx, parts, &mut changed).await? {
+                    Ok(target) => target,
+                    Err(reply) => return Ok(reply),
+                },
+            };
+            if changed.is_some() {
+                // Without prepared headers, an attempt copies those of its head.
+                progress.lock().next = None;
             }
-            None => match self.of_client(ctx, progress) {
-                Some(endpoint) => endpoint,
-                None => self.choose(ctx, parts, progress)?,
-            },
+            let parts = changed.as_deref().unwrap_or(parts);
+            let balanced = named.is_none();
+            let endpoint = match named {
+                Some(target) => {
+                    let endpoint = self.dynamic(target)?;
+                    if let Some(watch) = &endpoint.watch {
+                        Self::visit(watch, progress)?;
+                    }
+                    endpoint
+                }
+                None => match self.of_client(ctx, progress) {
+                    Some(endpoint) => endpoint,
+                    None => self.choose(ctx, parts, progress)?,
+                },
+            };
+            (parts, endpoint, balanced)
         };
         let limit = match (
             self.timeouts.attempt,

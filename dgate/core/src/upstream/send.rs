@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use http::StatusCode;
 use http::request::Parts;
+use http_body::Body as _;
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -96,9 +97,12 @@ impl Upstream {
                     }
                     let response = {
                         let (head, body) = req.into_parts();
+                        // A long upload need not keep its headers for an attempt that cannot happen.
+                        let last =
+                            work.source.is_read_once() && body.size_hint().exact() != Some(0);
                         let response = http1::send(h1, &head, body, around);
                         let mut progress = work.progress.lock();
-                        if !progress.copied {
+                        if !progress.copied && !last {
                             progress.next = Some(Headers::Sent(head.headers));
                         }
                         response

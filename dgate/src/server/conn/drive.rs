@@ -1,11 +1,12 @@
 //! The protocols of a connection, and the changes between its states.
 
-use super::timers::{DRAIN_GRACE, FAR, LINGER_PAUSE, TICK};
+use super::timers::{self, DRAIN_GRACE, LINGER_PAUSE};
 use super::{Core, Handler, State};
 use crate::server::call::Calls;
-use crate::server::events::Events;
+use crate::server::direct::Direct;
 use crate::server::farewell::Farewell;
 use crate::server::http2::Http2;
+use crate::server::info::HEAD_SLACK;
 use crate::server::protocol::Begin;
 use crate::server::refusal;
 use crate::server::state::Phase;
@@ -15,12 +16,13 @@ use dgate_core::upstream::HeaderCase;
 use http::StatusCode;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
+use std::io;
 use std::mem;
 use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 
-/// Added to hyper's limit for heads, so that the gateway's own limit answers: separators, the version, a long method.
-const HEAD_SLACK: usize = 4 * 1024;
+/// Number of pipelined requests after which other tasks get their turn.
+const TURN: usize = 16;
 /// The least size of hyper's buffer for bodies and queued responses. hyper's own 408 KiB are much for each client that
 /// reads slowly.
 const BUFFER: usize = 128 * 1024;
@@ -34,11 +36,33 @@ where
 {
     /// Runs the protocol as far as it goes.
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut served = 0;
         loop {
             match &mut self.state {
-                State::Waiting { wire, .. } => match wire.poll_begin(cx, self.info.expect()) {
+                State::Direct {
+                    wire,
+                    calls,
+                    exchange: Some(exchange),
+                } => {
+                    match exchange.as_mut().poll(wire, calls, cx) {
+                        Poll::Ready(result) => self.end_direct(result),
+                        // A drain does not wait for the rest of a request whose response is sent.
+                        Poll::Pending if self.drained.is_some() && self.info.state.is_idle() => {
+                            self.close();
+                        }
+                        Poll::Pending => return Poll::Pending,
+                    }
+                    served += 1;
+                    if served == TURN {
+                        cx.waker().wake_by_ref();
+                        return Poll::Pending;
+                    }
+                }
+                State::Direct { wire, .. } => match wire.poll_begin(cx, self.info.expect()) {
                     Poll::Ready(Ok(Begin::Http1)) => self.start_http1(cx),
                     Poll::Ready(Ok(Begin::Http2)) => self.start_http2(),
+                    // The end of the last response may still be unsent.
+                    Poll::Ready(Ok(Begin::Nothing)) if !self.is_fresh() => self.close(),
                     Poll::Ready(Ok(Begin::Nothing) | Err(_)) => return Poll::Ready(()),
                     Poll::Pending => {
                         let phase = self.note_head();
@@ -48,20 +72,11 @@ where
                         self.close();
                     }
                 },
-                State::Http1(conn) => match self.info.poll_by(&mut **conn, &self.waker, cx) {
-                    Poll::Ready(result) => self.end_http1(result),
+                State::Hyper(conn) => match self.info.poll_by(&mut **conn, &self.waker, cx) {
+                    Poll::Ready(result) => self.end_hyper(result),
                     Poll::Pending => {
                         let state = &self.info.state;
                         if state.has_rest() && state.rest().pass_over(state, cx) {
-                            continue;
-                        }
-                        // hyper flushes in every poll, so it has sent the head unless a write waits.
-                        if state.phase() == Phase::Answer
-                            && !state.is_blocked()
-                            && !state.has_interim()
-                            && let Some(events) = state.take_events()
-                        {
-                            self.start_events(events);
                             continue;
                         }
                         if self.note_head() != Phase::Idle {
@@ -73,21 +88,13 @@ where
                         }
                         if self.drained.is_some() {
                             self.close();
-                        } else if self.eager && self.can_park() {
-                            self.quiet_since = Some(Instant::now());
+                        } else if self.can_park() {
                             self.park();
                         } else {
                             return Poll::Pending;
                         }
                     }
                 },
-                State::Events { wire, events, .. } => {
-                    if let Err(error) = ready!(events.poll(wire, cx)) {
-                        tracing::debug!(peer = %self.info.peer, %error, "connection failed");
-                        return Poll::Ready(());
-                    }
-                    self.end_events();
-                }
                 State::Http2(conn) => {
                     if let Err(error) = ready!(conn.poll(cx)) {
                         tracing::debug!(peer = %self.info.peer, %error, "http/2 connection failed");
@@ -118,19 +125,49 @@ where
     }
 
     fn start_http1(&mut self, cx: &mut Context<'_>) {
-        let State::Waiting { wire, calls } = mem::replace(&mut self.state, State::Over) else {
-            return;
-        };
         if self.is_fresh() {
             self.info.state.set_task(cx.waker());
         }
-        // While the connection waited, the timer was set to the end of the idle time.
-        let now = Instant::now();
-        self.rearm = Some(now + self.tick);
-        self.last_tick = now;
-        let waited = self.quiet_since.take().map_or(FAR, |since| now - since);
-        self.eager = self.is_fresh() || waited > TICK;
-        let head = self.limits.max_header_bytes + self.limits.max_uri + HEAD_SLACK;
+        // While the connection was quiet, the timer was set to the end of the idle time.
+        if let Some(since) = self.quiet_since.take() {
+            let now = Instant::now();
+            if now - since > self.tick {
+                self.tick = timers::first(&self.limits);
+            }
+            self.rearm = Some(now + self.tick);
+            self.last_tick = now;
+        }
+        if let State::Direct {
+            wire,
+            calls,
+            exchange,
+        } = &mut self.state
+        {
+            *exchange = Direct::begin(wire, calls, &self.limits);
+            match exchange {
+                Some(_) => self.head_since = None,
+                None => self.start_hyper(),
+            }
+        }
+    }
+
+    fn end_direct(&mut self, stays_open: io::Result<bool>) {
+        match (stays_open, &mut self.state) {
+            (Ok(true), State::Direct { exchange, .. }) => *exchange = None,
+            (Ok(_), _) => self.close(),
+            (Err(error), _) => {
+                tracing::debug!(peer = %self.info.peer, %error, "connection failed");
+                self.state = State::Over;
+            }
+        }
+    }
+
+    #[cold]
+    fn start_hyper(&mut self) {
+        let State::Direct { wire, calls, .. } = mem::replace(&mut self.state, State::Over) else {
+            return;
+        };
+        let head = self.limits.max_head();
         let mut builder = http1::Builder::new();
         builder
             .header_read_timeout(None)
@@ -145,11 +182,11 @@ where
         let conn = builder
             .serve_connection(TokioIo::new(wire), calls)
             .with_upgrades();
-        self.state = State::Http1(Box::new(conn));
+        self.state = State::Hyper(Box::new(conn));
     }
 
     fn start_http2(&mut self) {
-        let State::Waiting { wire, calls } = mem::replace(&mut self.state, State::Over) else {
+        let State::Direct { wire, calls, .. } = mem::replace(&mut self.state, State::Over) else {
             return;
         };
         self.info.state.set_phase(Phase::Http2);
@@ -161,27 +198,9 @@ where
         }
     }
 
-    fn start_events(&mut self, events: Box<Events>) {
-        self.park();
-        if let State::Waiting { wire, calls } = mem::replace(&mut self.state, State::Over) {
-            self.state = State::Events {
-                wire,
-                calls,
-                events,
-            };
-        }
-    }
-
-    fn end_events(&mut self) {
-        if let State::Events { wire, calls, .. } = mem::replace(&mut self.state, State::Over) {
-            self.quiet_since = Some(Instant::now());
-            self.state = State::Waiting { wire, calls };
-        }
-    }
-
     /// hyper has finished: the connection was upgraded or closed, or has failed.
-    fn end_http1(&mut self, result: hyper::Result<()>) {
-        let State::Http1(conn) = mem::replace(&mut self.state, State::Over) else {
+    fn end_hyper(&mut self, result: hyper::Result<()>) {
+        let State::Hyper(conn) = mem::replace(&mut self.state, State::Over) else {
             return;
         };
         let Some(parts) = conn.into_parts() else {
@@ -237,22 +256,23 @@ where
     /// Ends a connection that is between requests.
     pub(super) fn close(&mut self) {
         let wire = match mem::replace(&mut self.state, State::Over) {
-            State::Waiting { wire, .. } => wire,
-            State::Http1(conn) => match conn.into_parts() {
+            State::Direct { wire, .. } => wire,
+            State::Hyper(conn) => match conn.into_parts() {
                 Some(parts) => parts.io.into_inner(),
                 None => return,
             },
             _ => return,
         };
-        self.say_farewell(wire, Bytes::new(), false);
+        let linger = !wire.is_eof() && !self.info.state.has_read_body();
+        self.say_farewell(wire, Bytes::new(), linger);
     }
 
     /// Ends a connection whose head did not end in time.
     pub(super) fn time_out_head(&mut self) {
         match mem::replace(&mut self.state, State::Over) {
             // A part of an HTTP/2 preface has no response.
-            State::Waiting { wire, .. } => self.say_farewell(wire, Bytes::new(), false),
-            State::Http1(conn) => {
+            State::Direct { wire, .. } => self.say_farewell(wire, Bytes::new(), false),
+            State::Hyper(conn) => {
                 let Some(parts) = conn.into_parts() else {
                     return;
                 };
@@ -266,13 +286,13 @@ where
 
     /// Whether hyper is certainly idle between requests. After a request with a body it may still read, which cannot be
     /// seen from here.
-    pub(super) fn can_park(&self) -> bool {
+    fn can_park(&self) -> bool {
         !self.is_fresh() && !self.info.state.had_body()
     }
 
-    /// Frees hyper's buffers until the next byte.
-    pub(super) fn park(&mut self) {
-        let State::Http1(conn) = mem::replace(&mut self.state, State::Over) else {
+    /// Takes the connection back from hyper, which frees its buffers.
+    fn park(&mut self) {
+        let State::Hyper(conn) = mem::replace(&mut self.state, State::Over) else {
             return;
         };
         let Some(parts) = conn.into_parts() else {
@@ -280,9 +300,10 @@ where
         };
         let mut wire = parts.io.into_inner();
         wire.replay(&parts.read_buf);
-        self.state = State::Waiting {
+        self.state = State::Direct {
             wire,
             calls: parts.service,
+            exchange: None,
         };
     }
 

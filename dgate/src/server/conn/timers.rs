@@ -11,14 +11,14 @@ use std::mem;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest tick. An idle connection frees hyper's buffers after one or two of them.
-pub(super) const TICK: Duration = Duration::from_millis(400);
+/// The shortest tick.
+const TICK: Duration = Duration::from_millis(400);
 /// The longest tick, for connections that are busy or in a long exchange.
 const TICK_MAX: Duration = Duration::from_secs(4);
 /// More requests than this in a tick make a connection busy.
 const BUSY: u32 = 4;
 /// "Never" for a timer.
-pub(super) const FAR: Duration = Duration::from_secs(24 * 60 * 60);
+const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
 const LINGER: Duration = Duration::from_secs(30);
 /// The longest pause in such a body.
@@ -92,7 +92,10 @@ where
                 }
                 ends.min(now + TICK_MAX)
             }
-            (State::Waiting { .. }, _) => {
+            (State::Direct { exchange: None, .. }, _) => {
+                if !silent {
+                    self.quiet_since = Some(now);
+                }
                 let idle = self.idle_until(now, last);
                 let grace = self.drained.map_or(now + FAR, |since| since + DRAIN_GRACE);
                 if now >= idle.min(grace) {
@@ -100,7 +103,7 @@ where
                 }
                 idle.min(grace)
             }
-            (State::Http1(_), Phase::Idle) => {
+            (State::Hyper(_) | State::Direct { .. }, Phase::Idle) => {
                 if !silent {
                     self.quiet_since = None;
                     return now + self.tick;
@@ -108,13 +111,10 @@ where
                 let ends = self.idle_until(now, last);
                 if now >= ends {
                     self.close();
-                } else if self.can_park() {
-                    self.park();
-                    return ends;
                 }
                 ends.min(now + self.tick)
             }
-            (State::Http1(_) | State::Events { .. }, _) => {
+            (State::Hyper(_) | State::Direct { .. }, _) => {
                 self.info.state.look();
                 let ended = self.info.state.has_ended();
                 // The client does not read its response, or has left it.

@@ -102,7 +102,7 @@ async fn requests_keep_a_connection_open() {
     let mut c = server.connect().await;
     for n in 1..=4 {
         assert!(c.get("/a").await.ends_with(&format!("/a {n} 0")));
-        // Longer than two ticks, so that hyper's state is already gone.
+        // Longer than a tick, so that the timer sees an idle connection.
         assert!(
             timeout(Duration::from_millis(450), c.0.read_u8())
                 .await

@@ -156,62 +156,65 @@ where
     let mut free = 0;
     loop {
         ctx.set_attempt(tries);
-        let mut result = attempt(source.body()).await;
-        tries += 1;
-        let unsent = result.as_ref().is_err_and(Error::unsent);
-        let elsewhere = match &mut result {
-            Ok(response) => {
-                let left = response.extensions_mut().remove::<AnotherEndpoint>();
-                left.is_some()
+        // The block keeps the result out of the state of this future.
+        let pause = {
+            let mut result = attempt(source.body()).await;
+            tries += 1;
+            let unsent = result.as_ref().is_err_and(Error::unsent);
+            let elsewhere = match &mut result {
+                Ok(response) => {
+                    let left = response.extensions_mut().remove::<AnotherEndpoint>();
+                    left.is_some()
+                }
+                Err(error) => error.has_another_endpoint(),
+            };
+            free += u32::from(unsent && elsewhere);
+            let again = match &result {
+                Ok(response) => repeatable && policy.retries_status(response.status()),
+                Err(error) if error.unsent() => policy.retries_connect(),
+                Err(error) => repeatable && policy.retries_error(error),
+            };
+            if !again || tries - free > policy.attempts() {
+                return result.map_err(|error| error.after(tries));
             }
-            Err(error) => error.has_another_endpoint(),
-        };
-        free += u32::from(unsent && elsewhere);
-        let again = match &result {
-            Ok(response) => repeatable && policy.retries_status(response.status()),
-            Err(error) if error.unsent() => policy.retries_connect(),
-            Err(error) => repeatable && policy.retries_error(error),
-        };
-        if !again || tries - free > policy.attempts() {
-            return result.map_err(|error| error.after(tries));
-        }
-        let gone = || {
-            if let (Source::Replay(_), Some(metrics)) = (source, ctx.route_metrics()) {
-                metrics.too_large_to_retry();
+            let gone = || {
+                if let (Source::Replay(_), Some(metrics)) = (source, ctx.route_metrics()) {
+                    metrics.too_large_to_retry();
+                }
+            };
+            if !source.whole() {
+                gone();
+                return result.map_err(|error| error.after(tries));
             }
+            if !unsent && !policy.budget().withdraw() {
+                return result.map_err(|error| error.after(tries));
+            }
+            let pause = match (&result, elsewhere) {
+                (Err(_), true) if unsent => Duration::ZERO,
+                // `Retry-After` of one endpoint does not apply to the others.
+                (Ok(response), false) => match policy.pause(tries, retry_after(response)) {
+                    Some(pause) => pause,
+                    None => return result,
+                },
+                _ => policy.pause(tries, None).unwrap_or_default(),
+            };
+            // The last attempt may have read on in the meantime, on another thread.
+            if !source.rewind() {
+                gone();
+                return result.map_err(|error| error.after(tries));
+            }
+            if let Some(metrics) = ctx.route_metrics() {
+                metrics.retried();
+            }
+            tracing::debug!(
+                exchange.id = ctx.id(),
+                attempt = tries,
+                status = result.as_ref().ok().map(|r| r.status().as_u16()),
+                error.kind = result.as_ref().err().map(Error::code),
+                "retrying"
+            );
+            pause
         };
-        if !source.whole() {
-            gone();
-            return result.map_err(|error| error.after(tries));
-        }
-        if !unsent && !policy.budget().withdraw() {
-            return result.map_err(|error| error.after(tries));
-        }
-        let pause = match (&result, elsewhere) {
-            (Err(_), true) if unsent => Duration::ZERO,
-            // `Retry-After` of one endpoint does not apply to the others.
-            (Ok(response), false) => match policy.pause(tries, retry_after(response)) {
-                Some(pause) => pause,
-                None => return result,
-            },
-            _ => policy.pause(tries, None).unwrap_or_default(),
-        };
-        // The last attempt may have read on in the meantime, on another thread.
-        if !source.rewind() {
-            gone();
-            return result.map_err(|error| error.after(tries));
-        }
-        if let Some(metrics) = ctx.route_metrics() {
-            metrics.retried();
-        }
-        tracing::debug!(
-            exchange.id = ctx.id(),
-            attempt = tries,
-            status = result.as_ref().ok().map(|r| r.status().as_u16()),
-            error.kind = result.as_ref().err().map(Error::code),
-            "retrying"
-        );
-        drop(result);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
@@ -281,6 +284,11 @@ impl Source {
             Self::Lent(_) | Self::Gone => false,
         }
     }
+    /// Whether an attempt that reads from the body is the last one.
+    pub(crate) fn is_read_once(&self) -> bool {
+        matches!(self, Self::Lent(_) | Self::Gone)
+    }
+
     /// The whole body again, for the same attempt.
     pub(crate) fn again(&self) -> Option<Body> {
         self.rewind().then(|| self.body())

@@ -139,7 +139,7 @@ impl http_body::Body for Streamed {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.framing == Framing::Length(0)
+        self.h1.is_none() && self.last.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {

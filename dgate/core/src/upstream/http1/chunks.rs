@@ -123,7 +123,7 @@ impl Chunks {
         let count = text.split(|b| *b == b'\n').count();
         let mut lines = vec![httparse::EMPTY_HEADER; count.min(head::MAX_HEADERS)];
         match httparse::parse_headers(&text, &mut lines)? {
-            Status::Complete((_, lines)) => head::headers(&text, lines, 0).map(Some),
+            Status::Complete((_, lines)) => head::headers(&text, lines).map(Some),
             Status::Partial => Err("invalid trailers".into()),
         }
     }

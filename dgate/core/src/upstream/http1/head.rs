@@ -2,8 +2,8 @@
 
 use super::super::client::MAX_HEAD;
 use super::super::forward::options;
-use super::buffer::COPIED;
 use crate::body::BoxError;
+use crate::buffer::COPIED;
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use httparse::{Header, ParserConfig, Status};
@@ -31,12 +31,10 @@ pub(super) struct HeadReader {
 }
 
 impl HeadReader {
-    /// Takes the next head from `input`, and leaves the bytes behind it there. `None` if it needs more input. The
-    /// header map gets room for at least `capacity` names.
+    /// Takes the next head from `input`, and leaves the bytes behind it there. `None` if it needs more input.
     pub(super) fn read(
         &mut self,
         input: &mut Bytes,
-        capacity: usize,
     ) -> Result<Option<http::Response<()>>, BoxError> {
         if !self.partial.is_empty() {
             let from = self.partial.len().saturating_sub(2);
@@ -48,11 +46,7 @@ impl HeadReader {
             }
             *input = std::mem::take(&mut self.partial).into();
         }
-        let parsed = parse(
-            input,
-            &mut [const { MaybeUninit::uninit() }; USUAL_HEADERS],
-            capacity,
-        )?;
+        let parsed = parse(input, &mut [const { MaybeUninit::uninit() }; USUAL_HEADERS])?;
         match parsed {
             Some((head, length)) if length <= MAX_HEAD => {
                 input.advance(length);
@@ -71,7 +65,6 @@ impl HeadReader {
 fn parse<'a>(
     input: &'a Bytes,
     lines: &mut [MaybeUninit<Header<'a>>],
-    capacity: usize,
 ) -> Result<Option<(http::Response<()>, usize)>, BoxError> {
     let room = lines.len();
     let mut parsed = httparse::Response::new(&mut []);
@@ -83,11 +76,7 @@ fn parse<'a>(
         Ok(Status::Complete(length)) => length,
         Ok(Status::Partial) => return Ok(None),
         Err(httparse::Error::TooManyHeaders) if room < MAX_HEADERS => {
-            return parse(
-                input,
-                &mut vec![MaybeUninit::uninit(); MAX_HEADERS],
-                capacity,
-            );
+            return parse(input, &mut vec![MaybeUninit::uninit(); MAX_HEADERS]);
         }
         Err(error) => return Err(error.into()),
     };
@@ -103,17 +92,13 @@ fn parse<'a>(
     {
         head.extensions_mut().insert(reason);
     }
-    *head.headers_mut() = headers(input, parsed.headers, capacity)?;
+    *head.headers_mut() = headers(input, parsed.headers)?;
     Ok(Some((head, length)))
 }
 
 /// Converts header lines that were parsed from `input`.
-pub(super) fn headers(
-    input: &Bytes,
-    lines: &[Header<'_>],
-    capacity: usize,
-) -> Result<HeaderMap, BoxError> {
-    let mut map = HeaderMap::try_with_capacity(capacity.max(lines.len() + 1))?;
+pub(super) fn headers(input: &Bytes, lines: &[Header<'_>]) -> Result<HeaderMap, BoxError> {
+    let mut map = HeaderMap::try_with_capacity(lines.len() + 1)?;
     for line in lines {
         // A value that somebody stores must not keep a large buffer.
         let value = match input.len() < COPIED {
@@ -202,7 +187,7 @@ mod tests {
             let (mut reader, mut found) = (HeadReader::default(), Vec::new());
             for mut input in stream.chunks(size).map(Bytes::from_static) {
                 while !input.is_empty() {
-                    let head = reader.read(&mut input, 0).unwrap();
+                    let head = reader.read(&mut input).unwrap();
                     found.extend(head.map(|head| (head.status().as_u16(), head.headers().len())));
                 }
             }
@@ -237,7 +222,7 @@ mod tests {
             ("1.1 200 OK\nContent-Length: 18446744073709551617", None),
         ] {
             let mut input = Bytes::from(format!("HTTP/{head}\n\n"));
-            let parsed = HeadReader::default().read(&mut input, 0).unwrap().unwrap();
+            let parsed = HeadReader::default().read(&mut input).unwrap().unwrap();
             assert_eq!(framing(&parsed, &Method::GET).ok(), expected, "{head}");
         }
     }

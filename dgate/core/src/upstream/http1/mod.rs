@@ -4,7 +4,6 @@
 //! has arrived, then the response body. The rest of the request body is written meanwhile.
 
 mod body;
-mod buffer;
 mod chunks;
 mod head;
 mod request;
@@ -17,6 +16,7 @@ use super::owned::{Owner, asks_for_login};
 use super::pool::Pools;
 use super::{HeaderCase, advice};
 use crate::body::{Body, BoxError};
+use crate::buffer;
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -168,15 +168,14 @@ pub(super) fn send<'a>(
     let title = around.rules.header_case == HeaderCase::Title;
     let has_body = !http_body::Body::is_end_stream(&body);
     h1.sending = Some(Sending::new(head, body, title));
-    // The server uses the header map of the response again for the client's next request.
-    let (method, capacity) = (head.method.clone(), head.headers.len());
+    let method = head.method.clone();
     let invalid = |cause: BoxError| Error::new(ErrorKind::UpstreamProtocol).with_cause(cause);
     async move {
         let mut reader = HeadReader::default();
         let head = poll_fn(|cx| {
             while ready!(h1.poll_fill(cx))? {
                 advice::expect_http1(&h1.unread)?;
-                match reader.read(&mut h1.unread, capacity).map_err(invalid)? {
+                match reader.read(&mut h1.unread).map_err(invalid)? {
                     Some(head) if is_final(head.status()) => return Poll::Ready(Ok(head)),
                     Some(interim) => around.inform(interim),
                     None => {}

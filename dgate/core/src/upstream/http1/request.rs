@@ -4,6 +4,7 @@ use super::super::client::{BodyError, from_body};
 use super::super::connect::Stream;
 use super::super::forward::options;
 use crate::body::Body;
+use crate::buffer::put_header;
 use crate::error::{Error, ErrorKind};
 use bytes::{Buf, Bytes};
 use http::request::Parts;
@@ -79,17 +80,17 @@ impl Sending {
                 header::TRAILER => trailers.extend(options(value).flat_map(HeaderName::from_bytes)),
                 _ => {}
             }
-            line(&mut text, name.as_str(), value.as_bytes(), title);
+            put_header(&mut text, name.as_str(), value.as_bytes(), title);
         }
         match left {
             Some(0) if !declared => {}
-            Some(length) => line(
+            Some(length) => put_header(
                 &mut text,
                 "content-length",
                 itoa::Buffer::new().format(length).as_bytes(),
                 title,
             ),
-            None => line(&mut text, "transfer-encoding", b"chunked", title),
+            None => put_header(&mut text, "transfer-encoding", b"chunked", title),
         }
         text.extend_from_slice(b"\r\n");
         Self {
@@ -191,25 +192,10 @@ impl Sending {
         self.prefix.extend_from_slice(b"0\r\n");
         for (name, value) in trailers.into_iter().flatten() {
             if self.trailers.contains(name) && !NO_TRAILERS.contains(&name.as_str()) {
-                line(&mut self.prefix, name.as_str(), value.as_bytes(), false);
+                put_header(&mut self.prefix, name.as_str(), value.as_bytes(), false);
             }
         }
         self.prefix.extend_from_slice(b"\r\n");
         self.body = None;
     }
-}
-
-#[inline]
-fn line(text: &mut Vec<u8>, name: &str, value: &[u8], title: bool) {
-    let start = text.len();
-    text.extend_from_slice(name.as_bytes());
-    if title {
-        let words = text[start..].split_mut(|b| *b == b'-');
-        words
-            .filter_map(<[u8]>::first_mut)
-            .for_each(u8::make_ascii_uppercase);
-    }
-    text.extend_from_slice(b": ");
-    text.extend_from_slice(value);
-    text.extend_from_slice(b"\r\n");
 }

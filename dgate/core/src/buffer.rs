@@ -1,5 +1,7 @@
-//! Reads into buffers of the thread. A connection has no buffer of its own, so a silent one takes little memory, and the
-//! few buffers in use stay in the processor's cache.
+//! The buffers of HTTP/1.1 connections, on both sides of the gateway. Floor 0.
+//!
+//! Reads go into buffers of the thread. A connection has no buffer of its own, so a silent one takes little memory, and
+//! the few buffers in use stay in the processor's cache.
 
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -11,14 +13,14 @@ use tokio::io::{AsyncRead, ReadBuf};
 /// Maximum size of one read.
 const SIZE: usize = 128 * 1024;
 /// Smaller reads are copied. Otherwise, code that collects a slow body would keep a whole buffer for each of them.
-pub(super) const COPIED: usize = SIZE / 4;
+pub(crate) const COPIED: usize = SIZE / 4;
 /// Number of buffers that a thread keeps. Responses in progress hold their own.
 const KEPT: usize = 32;
 
 thread_local! { static FREE: RefCell<Vec<Box<[u8]>>> = const { RefCell::new(Vec::new()) }; }
 
 /// Reads once. The result is empty at the end of the stream.
-pub(super) fn poll_read(
+pub fn poll_read(
     stream: &mut (impl AsyncRead + Unpin),
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Bytes>> {
@@ -34,6 +36,22 @@ pub(super) fn poll_read(
         true => Bytes::copy_from_slice(buffer.as_ref()),
         false => Bytes::from_owner(buffer),
     }))
+}
+
+/// Adds a header line. With `title`, the name is written like `Content-Type`.
+#[inline]
+pub fn put_header(text: &mut Vec<u8>, name: &str, value: &[u8], title: bool) {
+    let start = text.len();
+    text.extend_from_slice(name.as_bytes());
+    if title {
+        let words = text[start..].split_mut(|b| *b == b'-');
+        words
+            .filter_map(<[u8]>::first_mut)
+            .for_each(u8::make_ascii_uppercase);
+    }
+    text.extend_from_slice(b": ");
+    text.extend_from_slice(value);
+    text.extend_from_slice(b"\r\n");
 }
 
 /// A buffer that returns to [`FREE`].

@@ -1,0 +1,193 @@
+//! Passes a request body from the connection to its reader, which may be another task.
+//!
+//! The connection reads a long body only when the reader waits, so a stalled upload holds no buffer. If the reader is
+//! dropped early, the connection discards the rest, for the reason given in `rest.rs`.
+
+use crate::server::rest::LITTLE;
+use crate::server::state::{ConnState, Reading};
+use crate::server::wire::{Transport, Wire};
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
+use std::io;
+use std::mem::take;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+/// What the two sides share.
+#[derive(Default)]
+struct Slot {
+    data: Bytes,
+    /// Why the rest will not arrive.
+    failed: Option<io::ErrorKind>,
+    /// Set while the reader waits for data.
+    reader: Option<Waker>,
+    /// Set while the connection waits for the reader.
+    connection: Option<Waker>,
+    /// The reader was dropped.
+    unwanted: bool,
+}
+
+/// The connection's side.
+pub(super) struct Feed {
+    slot: Arc<Mutex<Slot>>,
+    /// Number of bytes that are still expected.
+    missing: u64,
+    /// Whether the client waits for `100 Continue`.
+    expects: bool,
+}
+
+impl Feed {
+    pub(super) fn new(missing: u64, expects: bool) -> Self {
+        Self {
+            slot: Arc::default(),
+            missing,
+            expects,
+        }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.missing == 0
+    }
+
+    pub(super) fn is_unwanted(&self) -> bool {
+        self.slot.lock().unwanted
+    }
+
+    /// Reads once if more is needed. When this is ready, the caller must poll the handler and the response
+    /// again: a reader in the connection's own task is not woken.
+    pub(super) fn poll<S: Transport>(
+        &mut self,
+        wire: &mut Wire<S>,
+        state: &ConnState,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        let mut slot = self.slot.lock();
+        slot.connection = Some(cx.waker().clone());
+        let wanted = slot.reader.is_some();
+        // A short body is read ahead, so that a handler which keeps it unread does not block the next request.
+        let ahead = slot.data.is_empty() && !self.expects && self.missing <= LITTLE;
+        if !wanted && !slot.unwanted && !ahead {
+            return Poll::Pending;
+        }
+        drop(slot);
+        if wanted && take(&mut self.expects) {
+            state.interim(StatusCode::CONTINUE, &HeaderMap::new());
+            return Poll::Ready(());
+        }
+        let read = ready!(wire.poll_bytes(cx, self.missing));
+        let mut slot = self.slot.lock();
+        match read {
+            Ok(data) => {
+                self.missing -= data.len() as u64;
+                if self.missing == 0 {
+                    state.set_reading(Reading::Whole);
+                }
+                if !slot.unwanted {
+                    slot.data = data;
+                }
+            }
+            Err(error) => {
+                (self.missing, slot.failed) = (0, Some(error.kind()));
+                state.set_closing();
+            }
+        }
+        let reader = slot.reader.take();
+        drop(slot);
+        wake_other(reader, cx);
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        let mut slot = self.slot.lock();
+        if self.missing > 0 {
+            slot.failed = Some(io::ErrorKind::UnexpectedEof);
+        }
+        let (reader, _connection) = (slot.reader.take(), slot.connection.take());
+        drop(slot);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+}
+
+/// Wakes the other side, unless it runs in the same task.
+fn wake_other(other: Option<Waker>, cx: &Context<'_>) {
+    if let Some(other) = other.filter(|other| !other.will_wake(cx.waker())) {
+        other.wake();
+    }
+}
+
+/// The handler's side.
+pub(in crate::server) struct Reader {
+    /// The bytes that arrived together with the head.
+    first: Bytes,
+    /// `None` if they are the whole body.
+    slot: Option<Arc<Mutex<Slot>>>,
+    /// Number of bytes that were not returned yet.
+    left: u64,
+}
+
+impl Reader {
+    pub(super) fn new(first: Bytes, feed: Option<&Feed>, length: u64) -> Self {
+        Self {
+            first,
+            slot: feed.map(|feed| feed.slot.clone()),
+            left: length,
+        }
+    }
+
+    pub(in crate::server) fn left(&self) -> u64 {
+        self.left
+    }
+
+    /// The next bytes. They are never empty.
+    pub(in crate::server) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Bytes>>> {
+        let data = match &self.slot {
+            _ if self.left == 0 => return Poll::Ready(None),
+            Some(slot) if self.first.is_empty() => ready!(poll_slot(slot, cx))?,
+            _ => take(&mut self.first),
+        };
+        self.left -= data.len() as u64;
+        Poll::Ready(Some(Ok(data)))
+    }
+}
+
+fn poll_slot(slot: &Mutex<Slot>, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+    let mut slot = slot.lock();
+    if !slot.data.is_empty() {
+        return Poll::Ready(Ok(take(&mut slot.data)));
+    }
+    if let Some(kind) = slot.failed {
+        let text = "the connection ended before the end of the request body";
+        return Poll::Ready(Err(io::Error::new(kind, text)));
+    }
+    let (_earlier, connection) = (
+        slot.reader.replace(cx.waker().clone()),
+        slot.connection.take(),
+    );
+    drop(slot);
+    wake_other(connection, cx);
+    Poll::Pending
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let Some(slot) = self.slot.as_ref().filter(|_| self.left > 0) else {
+            return;
+        };
+        let mut slot = slot.lock();
+        slot.unwanted = true;
+        let (_data, _reader) = (take(&mut slot.data), slot.reader.take());
+        let connection = slot.connection.take();
+        drop(slot);
+        if let Some(connection) = connection {
+            connection.wake();
+        }
+    }
+}

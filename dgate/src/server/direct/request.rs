@@ -1,0 +1,146 @@
+//! Parses a usual request: HTTP/1.1 with a path, a head that has arrived whole, and no body or one with a length.
+//!
+//! The end of such a request is unambiguous. Everything else is left to hyper: chunked bodies, repeated
+//! lengths, upgrades, trailers, HTTP/1.0, and all invalid requests.
+
+use bytes::{Buf, Bytes};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
+use httparse::{ParserConfig, Status};
+use std::mem::MaybeUninit;
+
+/// Maximum number of header lines.
+const HEADERS: usize = 100;
+/// Room for the headers that the gateway adds, so that the map does not grow.
+const ADDED: usize = 9;
+
+/// The head of a usual request.
+#[derive(Debug)]
+pub(super) struct Usual {
+    pub(super) request: Request<()>,
+    /// The length of the body.
+    pub(super) length: u64,
+    /// Whether the client waits for `100 Continue`.
+    pub(super) expects: bool,
+    /// Whether the client asks to close the connection.
+    pub(super) is_last: bool,
+}
+
+/// Takes a usual head of at most `limit` bytes from `input`. Otherwise, leaves `input` unchanged.
+pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<Usual> {
+    let mut lines = [const { MaybeUninit::uninit() }; HEADERS];
+    let mut parsed = httparse::Request::new(&mut []);
+    let status =
+        ParserConfig::default().parse_request_with_uninit_headers(&mut parsed, input, &mut lines);
+    let Ok(Status::Complete(size)) = status else {
+        return None;
+    };
+    let (method, target) = (parsed.method?, parsed.path?);
+    if size > limit || parsed.version != Some(1) || method == "CONNECT" || !target.starts_with('/')
+    {
+        return None;
+    }
+    // The request keeps its head for a long time, which must not keep the bytes behind it.
+    let copy = (size < input.len()).then(|| Bytes::copy_from_slice(&input[..size]));
+    let head = copy.as_ref().unwrap_or(input);
+    let share = |part: &[u8]| match part.len() {
+        0 => Bytes::new(),
+        length => {
+            let start = part.as_ptr().addr() - input.as_ptr().addr();
+            head.slice(start..start + length)
+        }
+    };
+    let mut headers = HeaderMap::try_with_capacity(parsed.headers.len() + ADDED).ok()?;
+    let (mut length, mut expects, mut is_last) = (None, false, false);
+    for line in &*parsed.headers {
+        let name = HeaderName::from_bytes(line.name.as_bytes()).ok()?;
+        let is = |text: &str| line.value.eq_ignore_ascii_case(text.as_bytes());
+        match name {
+            header::CONTENT_LENGTH if length.is_none() => length = Some(number(line.value)?),
+            header::CONNECTION if is("keep-alive") => {}
+            header::CONNECTION if is("close") => is_last = true,
+            header::EXPECT if is("100-continue") => expects = true,
+            header::CONTENT_LENGTH
+            | header::CONNECTION
+            | header::EXPECT
+            | header::TRANSFER_ENCODING
+            | header::TE
+            | header::UPGRADE => return None,
+            _ => {}
+        }
+        let value = HeaderValue::from_maybe_shared(share(line.value)).ok()?;
+        headers.try_append(name, value).ok()?;
+    }
+    let mut request = Request::new(());
+    *request.method_mut() = Method::from_bytes(method.as_bytes()).ok()?;
+    *request.uri_mut() = Uri::from_maybe_shared(share(target.as_bytes())).ok()?;
+    *request.headers_mut() = headers;
+    input.advance(size);
+    Some(Usual {
+        request,
+        length: length.unwrap_or(0),
+        expects,
+        is_last,
+    })
+}
+
+/// A length of 1 to 18 digits, and nothing else.
+pub(super) fn number(digits: &[u8]) -> Option<u64> {
+    let valid = (1..=18).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit);
+    let next = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
+    valid.then(|| digits.iter().fold(0, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn takes_the_head_and_leaves_the_body() {
+        let mut input = Bytes::from_static(
+            b"PUT /a?b HTTP/1.1\r\nHost: h\r\nA:\r\nA: 2\r\nContent-Length: 007\r\n\
+              Connection: Close\r\nExpect: 100-Continue\r\n\r\nbody",
+        );
+        let usual = parse(&mut input, 1024).unwrap();
+        assert_eq!(
+            (usual.length, usual.expects, usual.is_last),
+            (7, true, true)
+        );
+        assert_eq!(usual.request.method(), Method::PUT);
+        assert_eq!(usual.request.uri(), "/a?b");
+        let values: Vec<_> = usual.request.headers().get_all("a").iter().collect();
+        assert_eq!(values, ["", "2"]);
+        assert_eq!(input, "body");
+    }
+
+    #[test]
+    fn leaves_everything_unusual_to_hyper() {
+        let with = |lines: &str| format!("POST / HTTP/1.1\r\nHost: h\r\n{lines}\r\n\r\n");
+        for request in [
+            "GET / HTTP/1.1\r\nHost: h\r\n".to_owned(),
+            "GET / HTTP/1.0\r\n\r\n".to_owned(),
+            "GET http://h/ HTTP/1.1\r\n\r\n".to_owned(),
+            "OPTIONS * HTTP/1.1\r\n\r\n".to_owned(),
+            "CONNECT / HTTP/1.1\r\n\r\n".to_owned(),
+            "GET /?\"a\" HTTP/1.1\r\n\r\n".to_owned(),
+            with("Transfer-Encoding: chunked"),
+            with("Content-Length: 1\r\nTransfer-Encoding: identity"),
+            with("Content-Length: 1\r\nContent-Length: 1"),
+            with("Content-Length: 1, 1"),
+            with("Content-Length: +1"),
+            with("Content-Length:"),
+            with("Content-Length : 1"),
+            with("Content-Length: 18446744073709551617"),
+            with("A: 1\r\n folded"),
+            with("Connection: keep-alive, close"),
+            with("Upgrade: websocket"),
+            with("TE: trailers"),
+            with("Expect: more"),
+            with(&["A: 1"; HEADERS].join("\r\n")),
+            with(&format!("A: {}", "a".repeat(1024))),
+        ] {
+            let mut input = Bytes::from(request.clone());
+            assert!(parse(&mut input, 1024).is_none(), "{request}");
+            assert_eq!(input, request);
+        }
+    }
+}

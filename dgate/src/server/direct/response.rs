@@ -1,0 +1,145 @@
+//! Writes the head of a response. Only this file decides how the body is framed, so head and body always agree.
+
+use super::request::number;
+use crate::server::date;
+use http::{HeaderValue, Response, StatusCode, header};
+use http_body::Body;
+use hyper::ext::ReasonPhrase;
+
+/// Room for a usual head and a small body.
+const ROOM: usize = 1024;
+
+/// An encoded head.
+pub(super) struct Head {
+    pub(super) text: Vec<u8>,
+    pub(super) framing: Framing,
+    /// Whether the connection closes after this response.
+    pub(super) is_last: bool,
+}
+
+/// How the body is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Framing {
+    Length(u64),
+    Chunks,
+}
+
+/// `bare`: the request is HEAD. With `title`, header names are written like `Content-Type`.
+pub(super) fn head(response: &Response<impl Body>, bare: bool, title: bool) -> Head {
+    let mut out = Lines {
+        text: Vec::with_capacity(ROOM),
+        title,
+    };
+    let status = response.status();
+    if status.is_informational() {
+        tracing::warn!(%status, "a final response must not have an informational status");
+        return failure(out);
+    }
+    out.status(status, response.extensions().get());
+    let bodiless = matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
+    let known = match response.body().is_end_stream() {
+        true => Some(0),
+        false => response.body().size_hint().exact(),
+    };
+    let (mut framing, mut dated, mut is_last, mut unchunked) = (None, false, false, false);
+    for (name, value) in response.headers() {
+        match *name {
+            header::CONTENT_LENGTH => {
+                // The response to HEAD has the length that GET would return.
+                let declared = number(value.as_bytes());
+                let length = known.filter(|_| !bare).or(declared);
+                if let (Some(length), None) = (length, framing)
+                    && (bare || !bodiless)
+                {
+                    out.length(length);
+                    framing = Some(Framing::Length(length));
+                }
+                continue;
+            }
+            header::TRANSFER_ENCODING | header::TRAILER if bare || bodiless => continue,
+            header::TRANSFER_ENCODING if matches!(framing, Some(Framing::Length(_))) => continue,
+            header::TRANSFER_ENCODING => {
+                framing = Some(Framing::Chunks);
+                unchunked = !options(value).next_back().is_some_and(is("chunked"));
+            }
+            header::CONNECTION => is_last |= options(value).any(is("close")),
+            header::DATE => dated = true,
+            _ => {}
+        }
+        out.line(name.as_str(), value.as_bytes());
+    }
+    match (framing, known) {
+        (Some(_), _) => {}
+        (None, _) if bodiless => {}
+        (None, None | Some(0)) if bare => {}
+        (None, Some(length)) => {
+            out.length(length);
+            framing = Some(Framing::Length(length));
+        }
+        (None, None) => (framing, unchunked) = (Some(Framing::Chunks), true),
+    }
+    if unchunked {
+        out.line("transfer-encoding", b"chunked");
+    }
+    Head {
+        text: out.end(dated),
+        framing: framing.filter(|_| !bare).unwrap_or(Framing::Length(0)),
+        is_last,
+    }
+}
+
+#[cold]
+fn failure(mut out: Lines) -> Head {
+    out.status(StatusCode::INTERNAL_SERVER_ERROR, None);
+    out.length(0);
+    out.line("connection", b"close");
+    Head {
+        text: out.end(false),
+        framing: Framing::Length(0),
+        is_last: true,
+    }
+}
+
+fn options(value: &HeaderValue) -> impl DoubleEndedIterator<Item = &[u8]> {
+    value.as_bytes().split(|byte| *byte == b',')
+}
+
+fn is(word: &str) -> impl Fn(&[u8]) -> bool {
+    move |option| option.trim_ascii().eq_ignore_ascii_case(word.as_bytes())
+}
+
+struct Lines {
+    text: Vec<u8>,
+    title: bool,
+}
+
+impl Lines {
+    fn status(&mut self, status: StatusCode, own: Option<&ReasonPhrase>) {
+        let reason = match own {
+            Some(reason) => reason.as_bytes(),
+            None => status.canonical_reason().unwrap_or("<none>").as_bytes(),
+        };
+        self.text.extend_from_slice(b"HTTP/1.1 ");
+        self.text.extend_from_slice(status.as_str().as_bytes());
+        self.text.push(b' ');
+        self.text.extend_from_slice(reason);
+        self.text.extend_from_slice(b"\r\n");
+    }
+
+    fn line(&mut self, name: &str, value: &[u8]) {
+        dgate_core::buffer::put_header(&mut self.text, name, value, self.title);
+    }
+
+    fn length(&mut self, length: u64) {
+        let mut digits = itoa::Buffer::new();
+        self.line("content-length", digits.format(length).as_bytes());
+    }
+
+    fn end(mut self, dated: bool) -> Vec<u8> {
+        if !dated {
+            date::with(|date| self.line("date", date.as_bytes()));
+        }
+        self.text.extend_from_slice(b"\r\n");
+        self.text
+    }
+}

@@ -1,0 +1,181 @@
+//! Sends a response. It has no buffer while its body is silent, so an event stream takes little memory.
+
+use super::response::{Framing, Head};
+use crate::server::state::ConnState;
+use crate::server::wire::{Transport, Wire};
+use bytes::{Buf, Bytes};
+use dgate_core::batch;
+use http_body::{Body, Frame};
+use std::io::{self, IoSlice, Write};
+use std::mem::take;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::AsyncWrite;
+
+/// Frames up to this size are copied, so that those which are ready together are sent in one write.
+const SMALL: usize = 4 * 1024;
+/// Small frames are joined up to this size.
+const JOINED: usize = 32 * 1024;
+/// Number of frames and writes after which other tasks get their turn.
+const TURN: usize = 64;
+
+/// The part of a response that is not written yet.
+pub(super) struct Sending<B> {
+    /// The head, small frames and the sizes of chunks. They are written first, then `data`, then `suffix`.
+    text: Vec<u8>,
+    /// Number of bytes of `text` that are written.
+    written: usize,
+    data: Bytes,
+    suffix: &'static [u8],
+    /// `None` after its last frame.
+    body: Option<B>,
+    /// With a length: the remaining bytes.
+    framing: Framing,
+    /// The error of the body, which is reported after the bytes before it are sent.
+    failed: Option<io::Error>,
+}
+
+impl<B> Sending<B> {
+    pub(super) fn new(head: Head, body: B) -> Self {
+        Self {
+            text: head.text,
+            written: 0,
+            data: Bytes::new(),
+            suffix: b"",
+            body: Some(body),
+            framing: head.framing,
+            failed: None,
+        }
+    }
+}
+
+impl<B: Body<Data = Bytes, Error = axum_core::Error> + Unpin> Sending<B> {
+    /// Ready when the whole response is sent.
+    pub(super) fn poll<S: Transport>(
+        &mut self,
+        wire: &mut Wire<S>,
+        state: &ConnState,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (mut wire, mut silent) = (Pin::new(wire), false);
+        for _ in 0..TURN {
+            if !silent && self.has_room() {
+                silent = self.poll_body(cx).is_pending();
+                if self.body.is_none() {
+                    state.call_ends();
+                }
+                continue;
+            }
+            let parts = [&self.text[self.written..], &self.data, self.suffix];
+            if parts.iter().any(|part| !part.is_empty()) {
+                let written = match parts {
+                    [only, [], []] | [[], only, []] => wire.as_mut().poll_write(cx, only),
+                    _ => (wire.as_mut()).poll_write_vectored(cx, &parts.map(IoSlice::new)),
+                };
+                match ready!(written)? {
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    written => self.advance(written),
+                }
+            } else if self.failed.is_some() {
+                // The connection closes next, which would lose what the kernel does not have yet.
+                ready!(batch::strictly(|| wire.as_mut().poll_flush(cx)))?;
+                return Poll::Ready(self.failed.take().map_or(Ok(()), Err));
+            } else {
+                // The flush also finds out whether the client is still there.
+                ready!(wire.as_mut().poll_flush(cx))?;
+                return match self.body {
+                    Some(_) => Poll::Pending,
+                    None => Poll::Ready(Ok(())),
+                };
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Whether another frame can be added to what is not written yet.
+    fn has_room(&self) -> bool {
+        self.body.is_some()
+            && self.data.is_empty()
+            && self.suffix.is_empty()
+            && self.text.len() < JOINED
+    }
+
+    /// Takes the next frame of the body, or its end.
+    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(());
+        };
+        if self.framing == Framing::Length(0) || body.is_end_stream() {
+            self.end();
+            return Poll::Ready(());
+        }
+        match ready!(Pin::new(body).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => self.add(data),
+            // Trailers end the body. They are not sent, because the request has not asked for them.
+            Some(Ok(Err(_))) | None => self.end(),
+            Some(Err(error)) => self.fail(io::Error::other(error)),
+        }
+        Poll::Ready(())
+    }
+
+    fn add(&mut self, mut data: Bytes) {
+        let mut suffix: &'static [u8] = b"";
+        match &mut self.framing {
+            // An empty chunk would end the body.
+            _ if data.is_empty() => return,
+            Framing::Length(left) => {
+                // More than the announced length would be read as the next response.
+                data.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
+                *left -= data.len() as u64;
+            }
+            Framing::Chunks => {
+                // Writing to a vector cannot fail.
+                let _ = write!(self.text, "{:X}\r\n", data.len());
+                suffix = b"\r\n";
+            }
+        }
+        if data.len() <= SMALL {
+            self.text.extend_from_slice(&data);
+            self.text.extend_from_slice(suffix);
+        } else {
+            if self.framing == Framing::Chunks && self.body.as_ref().is_some_and(B::is_end_stream) {
+                // The last chunk needs no write of its own.
+                (self.body, suffix) = (None, b"\r\n0\r\n\r\n");
+            }
+            (self.data, self.suffix) = (data, suffix);
+        }
+        if self.framing == Framing::Length(0) {
+            self.body = None;
+        }
+    }
+
+    fn end(&mut self) {
+        self.body = None;
+        match self.framing {
+            Framing::Length(0) => {}
+            Framing::Length(_) => self.fail(io::Error::other(
+                "the response body is shorter than its announced length",
+            )),
+            Framing::Chunks => self.text.extend_from_slice(b"0\r\n\r\n"),
+        }
+    }
+
+    fn fail(&mut self, error: io::Error) {
+        (self.body, self.failed) = (None, Some(error));
+    }
+
+    /// Removes written bytes, and frees their memory.
+    fn advance(&mut self, mut written: usize) {
+        self.written += written;
+        if self.written < self.text.len() {
+            return;
+        }
+        written = take(&mut self.written) - take(&mut self.text).len();
+        if written < self.data.len() {
+            return self.data.advance(written);
+        }
+        written -= take(&mut self.data).len();
+        self.suffix = &self.suffix[written..];
+    }
+}
