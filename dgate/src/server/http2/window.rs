@@ -103,26 +103,30 @@ impl Windows {
             self.round_trip = pong.is_ok().then(|| sent.elapsed());
             self.ping = None;
         }
-        let Some(size) = self.round_trip.and_then(|time| state.next(time)) else {
+        let Some(step) = self.round_trip.and_then(|time| state.next(time)) else {
             return false;
         };
+        let size = &SIZES[step];
         // This fails until the client has acknowledged the last settings, which wakes the connection again.
         if conn.set_initial_window_size(size.stream).is_err() {
             return false;
         }
         conn.set_target_window_size(size.connection);
         let mut state = self.shared.state.lock();
-        state.step += 1;
+        state.step = step;
         state.fastest = None;
         true
     }
 }
 
 impl State {
-    /// The next size, if it would help. h2 returns a window in thirds, so a client cannot use all of it.
-    fn next(&self, round_trip: Duration) -> Option<&'static Size> {
-        let limited = round_trip >= FAR && self.fastest? <= round_trip * 3 / 2;
-        SIZES.get(self.step + 1).filter(|_| limited)
+    /// The position of a larger size, if it would help. h2 returns a window in thirds, so a client cannot use all of it.
+    fn next(&self, round_trip: Duration) -> Option<usize> {
+        let (fastest, last) = (self.fastest?, SIZES.len() - 1);
+        let limited = round_trip >= FAR && fastest <= round_trip * 3 / 2;
+        // At this speed, the next size would be used up too, and another step would cost another round trip.
+        let steps = if fastest <= round_trip / 8 { 2 } else { 1 };
+        (limited && self.step < last).then(|| last.min(self.step + steps))
     }
 }
 
@@ -166,7 +170,9 @@ mod tests {
     fn grows_only_for_far_and_fast_uploads_and_up_to_a_limit() {
         for (step, took, round_trip, expected) in [
             (0, Some(30), 50, Some(4)),
+            (0, Some(6), 50, Some(12)),
             (1, Some(30), 50, Some(12)),
+            (1, Some(1), 50, Some(12)),
             (2, Some(30), 50, None),
             (0, Some(500), 50, None),
             (0, Some(1), 2, None),
@@ -178,7 +184,7 @@ mod tests {
                 fastest: took.map(Duration::from_millis),
             };
             let next = state.next(Duration::from_millis(round_trip));
-            assert_eq!(next.map(|size| size.stream >> 20), expected);
+            assert_eq!(next.map(|step| SIZES[step].stream >> 20), expected);
         }
     }
 }
