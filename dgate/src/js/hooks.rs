@@ -1,12 +1,12 @@
 //! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native plugins.
 
 use super::bridge::context::Context;
-use super::bridge::instance;
 use super::bridge::message::{Asked, reframe};
 use super::bridge::request::{Incoming, Replaced, Request as JsRequest};
 use super::bridge::response::{Response as JsResponse, class_of, of_value};
 use super::bridge::tape::{Side, Spare};
 use super::bridge::validators::restore_if_match;
+use super::bridge::{downcast, instance};
 use super::call::{Call, Held};
 use super::group::Place;
 use super::invocation::{Convert, Invocation, Start};
@@ -185,8 +185,9 @@ impl JsModule {
             };
             convert(&ran, value)
         });
-        let (meta, owner) = (meta.clone(), call.clone());
+        let owner = call.clone();
         let end = move |result: Result<T, Failure>| {
+            let meta = &owner.module;
             meta.tally.ended(result.is_ok(), begun.elapsed());
             result.map_err(|failure| meta.error(&owner, hook, failure))
         };
@@ -315,7 +316,7 @@ impl<'js> Ran<'_, 'js> {
             return self.reply(value, asked).map(Modified::Reply);
         }
         let mut context = self.context.borrow_mut();
-        let returned = value.as_object().and_then(Class::<JsRequest>::from_object);
+        let returned = value.as_object().and_then(downcast::<JsRequest>);
         let chosen = match returned {
             Some(request) => request,
             None if value.is_undefined() || value.is_null() => {

@@ -91,6 +91,14 @@ pub(crate) fn look_at<T>(string: &JsString<'_>, look: impl FnOnce(&[u8]) -> T) -
     }
 }
 
+/// Whether an object is one of JavaScript's plain objects or arrays.
+pub(crate) fn is_plain(object: &rquickjs::Object<'_>) -> bool {
+    /// `JS_CLASS_OBJECT`, the first class of the engine.
+    const OBJECT: qjs::JSClassID = 1;
+    // SAFETY: the value is alive, and the function only reads it.
+    object.is_array() || unsafe { qjs::JS_GetClassID(object.as_raw()) } == OBJECT
+}
+
 /// Creates an `ArrayBuffer`. The bytes are copied, because the engine would not count memory that it has not allocated,
 /// and `transfer` could resize it without a limit.
 pub(crate) fn buffer<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<ArrayBuffer<'js>> {

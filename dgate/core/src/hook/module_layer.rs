@@ -99,7 +99,7 @@ impl Answer for Module {
                 return self.inner.answer_in(ctx, req);
             }
             let (answer, hooks) = (self.inner.answer_in(ctx.clone(), req), self.hooks.clone());
-            return Box::pin(async move { way_out(&*hooks, points, &ctx, answer.await).await });
+            return Box::pin(async move { way_out(&*hooks, points, &ctx, answer).await });
         }
         // Hooks also read the exchange from the request.
         if Exchange::of(&req).is_none() {
@@ -111,16 +111,16 @@ impl Answer for Module {
             points,
         };
         Box::pin(async move {
-            let result = match request_modifier::modify(&*this.hooks, &ctx, req).await {
+            let answer = match request_modifier::modify(&*this.hooks, &ctx, req).await {
                 Ok(Ok(req)) => {
                     this.record(&ctx);
-                    this.inner.answer_in(ctx.clone(), req).await
+                    this.inner.answer_in(ctx.clone(), req)
                 }
                 // The response passes the response modifiers further out, but not this module's own.
                 Ok(Err(response)) => return Ok(response),
-                Err(error) => Err(error),
+                Err(error) => Box::pin(ready(Err(error))),
             };
-            way_out(&*this.hooks, points, &ctx, result).await
+            way_out(&*this.hooks, points, &ctx, answer).await
         })
     }
 }
@@ -130,9 +130,9 @@ async fn way_out(
     hooks: &dyn Hooks,
     points: HookSet,
     ctx: &Exchange,
-    result: Result<Response, BoxError>,
+    answer: BoxFuture<Result<Response, BoxError>>,
 ) -> Result<Response, BoxError> {
-    let result = match result {
+    let result = match answer.await {
         Ok(response) if points.contains(HookSet::RESPONSE_MODIFIER) => {
             response_modifier::modify(hooks, ctx, response).await
         }

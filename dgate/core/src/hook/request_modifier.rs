@@ -23,6 +23,7 @@ use crate::body::{BoxError, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::pipeline::Inner;
+use futures_util::FutureExt;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -58,12 +59,13 @@ async fn run<S: Inner>(
 }
 
 /// Calls the hook. Returns the request to continue with, or a response. A replaced request keeps the exchange.
-pub(super) async fn modify(
-    hooks: &dyn Hooks,
-    ctx: &Exchange,
+pub(super) fn modify<'a>(
+    hooks: &'a dyn Hooks,
+    ctx: &'a Exchange,
     req: Request,
-) -> Result<Result<Request, Response>, BoxError> {
-    match hooks.request_modifier(ctx, req).await {
+) -> impl Future<Output = Result<Result<Request, Response>, BoxError>> + 'a {
+    // An `async fn` would store the request beside the future of the hook.
+    hooks.request_modifier(ctx, req).map(|flow| match flow {
         Ok(mut req) => {
             if Exchange::of(&req).is_none() {
                 ctx.attach(&mut req);
@@ -74,5 +76,5 @@ pub(super) async fn modify(
         Err(Interrupt::Fail(error)) => {
             Err(Error::module(error, hooks.name(), "request_modifier").into())
         }
-    }
+    })
 }

@@ -134,6 +134,8 @@ impl Coding {
 
     /// Like [`Self::of`], and marks the header as the original one.
     pub(super) fn mark(headers: &mut HeaderMap) -> Option<Self> {
+        // Most messages have none, so one lookup decides.
+        headers.get(CONTENT_ENCODING)?;
         let coding = Self::of(headers);
         set_mark(headers, coding.is_some());
         coding

@@ -3,7 +3,8 @@
 use super::New;
 use super::coding::{is_marked, set_mark};
 use super::request::{is_framing, unframe};
-use super::{instance, text};
+use super::{downcast, instance, text};
+use crate::js::raw::look_at;
 use crate::js::vm::vm;
 use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
@@ -54,10 +55,10 @@ impl Headers {
     pub fn append<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
-        name: Coerced<String>,
+        name: Value<'js>,
         value: Value<'js>,
     ) -> Result<()> {
-        let (name, value) = (header_name(&ctx, &name.0)?, header_value(&ctx, &value)?);
+        let (name, value) = (header_name(&ctx, &name)?, header_value(&ctx, &value)?);
         let mut this = this.try_borrow_mut()?;
         append(&ctx, this.changing(&name), name, value)
     }
@@ -66,10 +67,10 @@ impl Headers {
     pub fn set<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
-        name: Coerced<String>,
+        name: Value<'js>,
         value: Value<'js>,
     ) -> Result<()> {
-        let (name, value) = (header_name(&ctx, &name.0)?, header_value(&ctx, &value)?);
+        let (name, value) = (header_name(&ctx, &name)?, header_value(&ctx, &value)?);
         let mut this = this.try_borrow_mut()?;
         match this.changing(&name).try_insert(name, value) {
             Ok(_) => Ok(()),
@@ -81,9 +82,9 @@ impl Headers {
     pub fn delete<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
-        name: Coerced<String>,
+        name: Value<'js>,
     ) -> Result<()> {
-        let name = header_name(&ctx, &name.0)?;
+        let name = header_name(&ctx, &name)?;
         this.try_borrow_mut()?.changing(&name).remove(name);
         Ok(())
     }
@@ -92,18 +93,15 @@ impl Headers {
     pub fn get<'js>(
         this: This<Class<'js, Self>>,
         ctx: Ctx<'js>,
-        name: Coerced<String>,
+        name: Value<'js>,
     ) -> Result<Value<'js>> {
-        joined(&ctx, &this.try_borrow()?.map, &header_name(&ctx, &name.0)?)
+        let name = header_name(&ctx, &name)?;
+        joined(&ctx, &this.try_borrow()?.map, &name)
     }
 
     /// Whether the name has a value.
-    pub fn has<'js>(
-        this: This<Class<'js, Self>>,
-        ctx: Ctx<'js>,
-        name: Coerced<String>,
-    ) -> Result<bool> {
-        let name = header_name(&ctx, &name.0)?;
+    pub fn has<'js>(this: This<Class<'js, Self>>, ctx: Ctx<'js>, name: Value<'js>) -> Result<bool> {
+        let name = header_name(&ctx, &name)?;
         Ok(this.try_borrow()?.map.contains_key(name))
     }
 
@@ -180,7 +178,13 @@ fn append(ctx: &Ctx<'_>, map: &mut HeaderMap, name: HeaderName, value: HeaderVal
     }
 }
 
-fn header_name(ctx: &Ctx<'_>, name: &str) -> Result<HeaderName> {
+fn header_name<'js>(ctx: &Ctx<'js>, name: &Value<'js>) -> Result<HeaderName> {
+    if let Some(string) = name.as_string()
+        && let Ok(name) = look_at(string, HeaderName::from_bytes)?
+    {
+        return Ok(name);
+    }
+    let name = Coerced::<String>::from_js(ctx, name.clone())?.0;
     HeaderName::from_bytes(name.as_bytes()).map_err(|_| {
         Exception::throw_type(
             ctx,
@@ -191,6 +195,15 @@ fn header_name(ctx: &Ctx<'_>, name: &str) -> Result<HeaderName> {
 
 /// Converts a byte string without CR, LF and NUL, and removes surrounding whitespace.
 fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> {
+    let usual = |bytes: &[u8]| {
+        let bare = bytes.is_ascii() && bytes.trim_ascii().len() == bytes.len();
+        bare.then(|| HeaderValue::from_bytes(bytes).ok())?
+    };
+    if let Some(string) = value.as_string()
+        && let Some(value) = look_at(string, usual)?
+    {
+        return Ok(value);
+    }
     let text = match value.as_string() {
         Some(string) => text(ctx, string)?,
         None => text(ctx, &Coerced::<JsString>::from_js(ctx, value.clone())?.0)?,
@@ -202,13 +215,6 @@ fn header_value<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<HeaderValue> 
             &format!("a header value must not contain {what} (RFC 9110 §5.5)"),
         )
     };
-    if bare.is_ascii() {
-        let made = match bare.len() == text.len() {
-            true => HeaderValue::try_from(text),
-            false => HeaderValue::from_str(bare),
-        };
-        return made.map_err(|_| wrong("line breaks, NUL or other control characters"));
-    }
     let bytes: Option<Vec<u8>> = bare
         .chars()
         .map(|c| u8::try_from(u32::from(c)).ok())
@@ -226,7 +232,7 @@ pub(super) fn fill<'js>(ctx: &Ctx<'js>, map: &mut HeaderMap, init: &Value<'js>) 
             "headers must be Headers, a list of [name, value] or an object",
         ));
     };
-    if let Some(other) = Class::<Headers>::from_object(object) {
+    if let Some(other) = downcast::<Headers>(object) {
         let other = other.borrow();
         for (name, value) in &other.map {
             append(ctx, map, name.clone(), value.clone())?;
@@ -248,17 +254,11 @@ pub(super) fn fill<'js>(ctx: &Ctx<'js>, map: &mut HeaderMap, init: &Value<'js>) 
                     "each header must be a pair [name, value]",
                 ));
             };
-            let name = Coerced::<String>::from_js(ctx, name.clone())?.0;
-            append(
-                ctx,
-                map,
-                header_name(ctx, &name)?,
-                header_value(ctx, value)?,
-            )?;
+            append(ctx, map, header_name(ctx, name)?, header_value(ctx, value)?)?;
         }
         return Ok(());
     }
-    for property in object.own_props::<String, Value>(Filter::new().string().enum_only()) {
+    for property in object.own_props::<JsString, Value>(Filter::new().string().enum_only()) {
         let (name, value) = property?;
         append(
             ctx,

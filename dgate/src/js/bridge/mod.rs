@@ -69,3 +69,12 @@ pub(crate) fn instance<'js, C: JsClass<'js>>(
     let glue = glue.as_ref().ok_or(rquickjs::Error::Unknown)?;
     Class::instance_proto(value, prototype(glue).clone())
 }
+
+/// The object as an instance of a class. For a plain object, [`Class::from_object`] would create an exception with its
+/// stack trace, and discard it.
+pub(crate) fn downcast<'js, C: JsClass<'js>>(object: &Object<'js>) -> Option<Class<'js, C>> {
+    match super::raw::is_plain(object) {
+        true => None,
+        false => Class::from_object(object),
+    }
+}

@@ -6,7 +6,7 @@ use super::coding::Coding;
 use super::headers::{Headers, HeadersCell, fill, instance_of};
 use super::tape::Cursor;
 use super::whole::How;
-use super::{message, signal, text};
+use super::{downcast, message, signal, text};
 use crate::js::vm::{Vm, vm};
 use dgate_core::Body;
 use dgate_core::exchange::WeakExchange;
@@ -189,7 +189,7 @@ impl<'js> Request<'js> {
                 None => Ok(None),
             }
         };
-        let other = input.as_object().and_then(Class::<Request>::from_object);
+        let other = input.as_object().and_then(downcast::<Request>);
         let (mut request, inherited) = match &other {
             Some(other) => {
                 // A request that is created from another one takes over its body.
@@ -249,7 +249,7 @@ impl<'js> Request<'js> {
                 }
             };
         }
-        let model = init.and_then(Class::<Request>::from_object);
+        let model = init.and_then(downcast::<Request>);
         if let Some(model) = &model {
             // The getter would create a signal, which most modules never use.
             let model = model.try_borrow()?;

@@ -7,7 +7,7 @@ use super::message::{self, Asked, Received, is_bodiless};
 use super::request::not_absolute;
 use super::tape::Cursor;
 use super::whole::How;
-use super::{New, instance};
+use super::{New, downcast, instance};
 use crate::js::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
@@ -17,9 +17,7 @@ use http::header::{
 };
 use rquickjs::class::Trace;
 use rquickjs::function::Opt;
-use rquickjs::{
-    Class, Coerced, Ctx, Exception, FromJs, JsLifetime, Object, Promise, Result, Value,
-};
+use rquickjs::{Class, Coerced, Ctx, Exception, FromJs, JsLifetime, Promise, Result, Value};
 use url::Url;
 
 /// The global class `Response`.
@@ -447,7 +445,7 @@ pub(crate) fn of_value<'js>(
     asked: &Asked,
     keep: bool,
 ) -> Result<dgate_core::Response> {
-    if let Some(response) = value.as_object().and_then(Class::<Response>::from_object) {
+    if let Some(response) = class_of(&value) {
         return response.borrow_mut().send(ctx, vm, asked, keep);
     }
     let (kind, body) = if let Some(string) = value.as_string() {
@@ -474,7 +472,5 @@ pub(crate) fn of_value<'js>(
 
 /// The value as a response, if it is one.
 pub(crate) fn class_of<'js>(value: &Value<'js>) -> Option<Class<'js, Response<'js>>> {
-    value
-        .as_object()
-        .and_then(|o: &Object<'js>| Class::<Response>::from_object(o))
+    value.as_object().and_then(downcast)
 }
