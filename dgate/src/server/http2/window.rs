@@ -44,6 +44,8 @@ pub(super) static SIZES: [Size; 3] = [
 const FAR: Duration = Duration::from_millis(10);
 /// The round trip is measured when an upload reaches this size. A client can send it before it has the settings.
 const LARGE: usize = 48 * 1024;
+/// The window before the client has the settings. It then waits for a round trip, which says nothing about its speed.
+const FIRST: usize = 65_535;
 
 /// The windows of a connection that has had an upload.
 #[derive(Default)]
@@ -125,7 +127,7 @@ impl State {
         let (fastest, last) = (self.fastest?, SIZES.len() - 1);
         let limited = round_trip >= FAR && fastest <= round_trip * 3 / 2;
         // At this speed, the next size would be used up too, and another step would cost another round trip.
-        let steps = if fastest <= round_trip / 8 { 2 } else { 1 };
+        let steps = if fastest <= round_trip / 4 { 2 } else { 1 };
         (limited && self.step < last).then(|| last.min(self.step + steps))
     }
 }
@@ -144,10 +146,14 @@ impl Meter {
         if self.bytes < LARGE {
             return;
         }
-        let since = *self.since.get_or_insert_with(Instant::now);
+        if self.bytes > FIRST {
+            self.since.get_or_insert_with(Instant::now);
+        }
         let mut state = self.shared.state.lock();
         let mut changed = !std::mem::replace(&mut state.large, true);
-        if self.bytes >= SIZES[state.step].stream as usize / 2 {
+        if let Some(since) = self.since
+            && self.bytes >= SIZES[state.step].stream as usize / 2
+        {
             let took = since.elapsed();
             (self.bytes, self.since) = (0, None);
             if state.fastest.is_none_or(|fastest| took < fastest) {
@@ -165,6 +171,19 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_the_settings_does_not_count() {
+        let windows = Windows::default();
+        let mut meter = windows.meter();
+        meter.count(FIRST);
+        tokio::time::advance(Duration::from_millis(50)).await;
+        meter.count(16 << 10);
+        tokio::time::advance(Duration::from_millis(5)).await;
+        meter.count(512 << 10);
+        let fastest = windows.shared.state.lock().fastest;
+        assert_eq!(fastest, Some(Duration::from_millis(5)));
+    }
 
     #[test]
     fn grows_only_for_far_and_fast_uploads_and_up_to_a_limit() {
