@@ -170,12 +170,11 @@ async fn closes_idle_but_not_busy_connections() {
     assert_eq!(silent.read_to_close().await, b"");
     assert!(begun.elapsed() >= idle);
     let mut busy = Conn::open(gateway.addr()).await;
+    let begun = Instant::now();
     busy.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
     assert_eq!(busy.read_response().await.text(), "ok");
-    let begun = Instant::now();
     assert_eq!(busy.read_to_close().await, b"");
-    // The gateway's timer started when it wrote, slightly before this client has read.
-    assert!(begun.elapsed() >= idle / 2);
+    assert!(begun.elapsed() >= Duration::from_millis(900) + idle);
 }
 
 #[tokio::test]

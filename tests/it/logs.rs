@@ -4,9 +4,9 @@
 
 use dgate_tests::client::{Conn, DEADLINE, Reply, ask, get, poll_until};
 use dgate_tests::gateway::{TestGateway, call, proxy_to};
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Place, Process, Reserved};
 use serde_json::{Value, json};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 /// Two modules that write to the log, and a route whose upstream is unavailable.
 fn bundle() -> Value {
@@ -57,10 +57,8 @@ async fn wait_for(admin: SocketAddr, query: &str, count: usize) -> Vec<Value> {
 
 #[tokio::test]
 async fn keeps_module_output_independent_of_the_log_settings() {
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-    let (one, two) = (free(), free());
-    let (proxy, admin) = (one.local_addr().unwrap(), two.local_addr().unwrap());
-    drop((one, two));
+    let ports = [Reserved::any(), Reserved::any()];
+    let (proxy, admin) = (ports[0].addr(), ports[1].addr());
     let config = json!({
         "version": 1,
         "log": {"level": "warn", "format": "text", "access": false},

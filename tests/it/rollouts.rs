@@ -12,7 +12,7 @@ mod split;
 
 use dgate_tests::client::{DEADLINE, Reply, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::Process;
+use dgate_tests::process::{Process, Reserved};
 use serde_json::{Value, json};
 
 /// With a share of 50%, the chance that all of them get the same version is 2 in 10^12.
@@ -175,20 +175,4 @@ fn preview() -> Value {
 
 fn reason(rollout: &Value) -> &str {
     rollout["reason"].as_str().unwrap_or_default()
-}
-
-/// A port that no other test gets, and on which a gateway can still listen.
-struct Reserved(tokio::net::TcpSocket);
-
-impl Reserved {
-    fn new() -> Self {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        Self(socket)
-    }
-
-    fn address(&self) -> String {
-        self.0.local_addr().unwrap().to_string()
-    }
 }

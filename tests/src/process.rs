@@ -483,3 +483,26 @@ fn is_current(binary: &Path, stamp: &Path, root: &Path) -> bool {
 fn changed(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
+
+/// A port that no other test gets, and on which a gateway can still listen.
+pub struct Reserved(tokio::net::TcpSocket);
+
+impl Reserved {
+    /// Reserves a free port.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn any() -> Self {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("an option of TCP");
+        socket
+            .bind(([127, 0, 0, 1], 0).into())
+            .expect("a free port");
+        Self(socket)
+    }
+
+    /// The address on the loopback interface.
+    pub fn addr(&self) -> SocketAddr {
+        self.0.local_addr().expect("the socket is bound")
+    }
+}

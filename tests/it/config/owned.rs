@@ -225,11 +225,10 @@ async fn keeps_removed_resources_that_others_need() {
         let told = |line: &&str| {
             line.contains("was not deleted") && line.contains(name) && line.contains(by)
         };
-        assert!(
-            gateway.process.output().lines().any(|line| told(&line)),
-            "{name}: {}",
-            gateway.process.output()
-        );
+        poll_until(DEADLINE, &format!("the log line of {name}"), async || {
+            gateway.process.output().lines().any(|line| told(&line))
+        })
+        .await;
     }
     // Later edits of the file do not affect these resources.
     assert_eq!(

@@ -512,9 +512,8 @@ async fn errors_do_not_contain_paths_of_urls() {
     let token = "wEbHoOk";
     let say = |code: &str| format!("export const requestHandler = async (ctx) => {{ {code} }};");
     let target = "export const fetchUpstream = () => 'http://127.0.0.1:9/x/wEbHoOk?a=b';";
-    let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let down = nowhere.local_addr().unwrap();
-    drop(nowhere);
+    let nowhere = dgate_tests::upstream::ClosedPort::new();
+    let down = nowhere.addr();
     let modules = [
         (
             "down",

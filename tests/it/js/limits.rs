@@ -327,32 +327,21 @@ async fn request_isolation_shares_globals_between_hooks() {
 
 #[tokio::test]
 async fn thread_isolation_does_not_block_workers() {
-    // A native call of at least half a second, which cannot be interrupted.
-    let source = "export const requestHandler = () => { const a = []; a.length = 2e7; a.join(''); return 'joined'; };";
-    let quick = "export const requestHandler = () => 'quick';";
-    let fields = json!({"isolation": "thread", "limits": {"cpu": "30s", "memory": "256MiB"}});
-    let gateway = gateway(
-        &[("slow", source, fields), ("quick", quick, json!({}))],
-        None,
-    );
-    let mut slow = Conn::open(gateway.addr())
-        .await
-        .within(Duration::from_secs(60));
-    slow.send("GET /slow/ HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let begun = Instant::now();
-    let mut longest = Duration::ZERO;
+    let upstream = TestUpstream::echo();
+    let modules = [
+        ("long", NATIVE, thread("10m")),
+        ("quick", NATIVE, json!({})),
+    ];
+    let gateway = gateway(&modules, None);
+    let long = begin(gateway.addr(), &format!("/long/?up={}", upstream.url()));
+    poll_until(Duration::from_secs(10), "the long call", async || {
+        upstream.requests().len() == 1
+    })
+    .await;
     for _ in 0..50 {
-        let begun = Instant::now();
         assert_eq!(get(gateway.addr(), "/quick/").await.text(), "quick");
-        longest = longest.max(begun.elapsed());
     }
-    let all = begun.elapsed();
-    let answer = slow.read_response().await;
-    assert!([200, 500].contains(&answer.status));
-    assert!(
-        longest < Duration::from_millis(400),
-        "{longest:?} of {all:?}"
-    );
+    assert!(!long.is_finished());
 }
 
 /// Starts a request. The handle shows whether it has a response.

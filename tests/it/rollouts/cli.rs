@@ -126,10 +126,11 @@ async fn errors_name_the_line_or_the_option() {
 
 #[tokio::test]
 async fn watch_prints_each_change_and_survives_a_restart() {
-    let port = Reserved::new();
-    let site =
-        Site::configured(json!({"storage": {"path": "data"}, "admin": {"listen": port.address()}}))
-            .await;
+    let port = Reserved::any();
+    let site = Site::configured(
+        json!({"storage": {"path": "data"}, "admin": {"listen": port.addr().to_string()}}),
+    )
+    .await;
     let place = place(&site);
     let mut child = place.spawn(&words("rollout start -f next.json --watch"), Stdio::piped());
     let mut stdout = BufReader::new(child.stdout.take().unwrap())

@@ -50,12 +50,12 @@ async fn leader(site: &Site) -> Option<usize> {
 
 #[tokio::test]
 async fn nodes_choose_alike_and_a_new_leader_decides_by_the_figures_of_all() {
-    let ports = [(); 3].map(|()| Reserved::new());
-    let seeds = json!({"seeds": [ports[0].address()]});
+    let ports = [(); 3].map(|()| Reserved::any());
+    let seeds = json!({"seeds": [ports[0].addr().to_string()]});
     let mut nodes = vec![
-        node(1, &ports[0].address(), &json!({"bootstrap": true})),
-        node(2, &ports[1].address(), &seeds),
-        node(3, &ports[2].address(), &seeds),
+        node(1, &ports[0].addr().to_string(), &json!({"bootstrap": true})),
+        node(2, &ports[1].addr().to_string(), &seeds),
+        node(3, &ports[2].addr().to_string(), &seeds),
     ];
     let mut leading = None;
     poll_until(DEADLINE, "three voters", async || {

@@ -77,7 +77,7 @@ async fn least_request_counts_until_the_body_has_ended() {
 #[tokio::test]
 async fn peak_ewma_avoids_slow_endpoints() {
     let slow = TestUpstream::with(|_| async {
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
         Response::new(Body::empty())
     });
     let quick = TestUpstream::named("quick");

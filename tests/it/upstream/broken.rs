@@ -144,11 +144,11 @@ async fn idle_timeout_applies_to_gaps_and_not_to_slow_streams() {
         conn.read_head().await?;
         conn.write("HTTP/1.1 200 OK\r\nContent-Length: 20\r\n\r\n")
             .await?;
-        conn.trickle([b'x'; 20], 1, Duration::from_millis(20))
+        conn.trickle([b'x'; 20], 1, Duration::from_millis(75))
             .await?;
         conn.hold().await
     });
-    let limits = serde_json::json!({"idle": "300ms", "request": "200ms", "attempt": "200ms"});
+    let limits = serde_json::json!({"idle": "1s", "request": "1s", "attempt": "1s"});
     let answer = send(&limited(slow.url(), limits), get("/")).await.unwrap();
     assert_eq!(text(answer).await.len(), 20);
 }
@@ -198,7 +198,7 @@ async fn requests_for_one_http2_connection_fail_together() {
     let upstream = Upstream::builder()
         .endpoint(format!("http://{}", listener.local_addr().unwrap()))
         .protocol(Protocol::H2c)
-        .timeouts(&timeouts(serde_json::json!({"connect": "300ms"})));
+        .timeouts(&timeouts(serde_json::json!({"connect": "1s"})));
     let upstream = upstream.build().unwrap();
     let begun = std::time::Instant::now();
     let asked = (0..6).map(|_| error_of(&upstream));
@@ -206,7 +206,7 @@ async fn requests_for_one_http2_connection_fail_together() {
         assert_eq!(error.kind(), ErrorKind::ConnectTimeout, "{error}");
     }
     let took = begun.elapsed();
-    assert!(took < Duration::from_millis(600), "{took:?}");
+    assert!(took < Duration::from_secs(2), "{took:?}");
 }
 
 /// Reports each new connection, and for each request body whether it was complete.

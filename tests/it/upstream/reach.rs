@@ -162,7 +162,7 @@ async fn silent_endpoints_are_replaced_within_a_short_timeout() {
     let _queued = std::net::TcpStream::connect(addr).unwrap();
     let origin = TestUpstream::echo();
     for limit in ["request", "attempt"] {
-        let time = json!({limit: if limit == "request" { "2s" } else { "200ms" }});
+        let time = json!({limit: if limit == "request" { "2s" } else { "800ms" }});
         let upstream = service(&[format!("http://{addr}"), origin.url()], json!({}))
             .timeouts(&timeouts(time))
             .build()

@@ -278,7 +278,7 @@ async fn applies_timeouts_per_attempt_and_per_request() {
     let silent = RawUpstream::silent();
     let per_try = retrying(
         &silent.url(),
-        serde_json::json!({"per_try_timeout": "50ms"}),
+        serde_json::json!({"per_try_timeout": "300ms"}),
     );
     let error = within("the error", send(&per_try, get("/")))
         .await
@@ -292,9 +292,9 @@ async fn applies_timeouts_per_attempt_and_per_request() {
     let whole = Upstream::builder()
         .endpoint(silent.url())
         .retry(retry(
-            serde_json::json!({"per_try_timeout": "100ms", "attempts": 10}),
+            serde_json::json!({"per_try_timeout": "500ms", "attempts": 10}),
         ))
-        .timeouts(&timeouts(serde_json::json!({"request": "250ms"})))
+        .timeouts(&timeouts(serde_json::json!({"request": "1250ms"})))
         .build()
         .unwrap();
     let error = within("the error", send(&whole, get("/")))

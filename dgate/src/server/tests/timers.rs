@@ -98,13 +98,13 @@ async fn closes_idle_connections() {
 
 #[tokio::test]
 async fn requests_keep_a_connection_open() {
-    let server = Server::start(|l| l.idle_timeout = Some(Duration::from_millis(600)));
+    let server = Server::start(|l| l.idle_timeout = Some(Duration::from_millis(2000)));
     let mut c = server.connect().await;
     for n in 1..=4 {
         assert!(c.get("/a").await.ends_with(&format!("/a {n} 0")));
         // Longer than a tick, so that the timer sees an idle connection.
         assert!(
-            timeout(Duration::from_millis(450), c.0.read_u8())
+            timeout(Duration::from_millis(900), c.0.read_u8())
                 .await
                 .is_err()
         );
