@@ -8,7 +8,7 @@ use super::direct::Reader;
 use super::http2::Meter;
 use super::state::{ConnState, Reading};
 use bytes::Bytes;
-use dgate_core::BoxError;
+use dgate_core::{BoxError, Error, ErrorKind};
 use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -162,6 +162,14 @@ impl Stream {
     }
 }
 
+/// A body that fails is the client's error, whoever reads it.
+#[cold]
+fn incomplete(cause: impl Into<BoxError>) -> BoxError {
+    let error = Error::new(ErrorKind::BadRequest);
+    let error = error.with_detail("the request body ended early or is malformed");
+    error.with_cause(cause).into()
+}
+
 impl Body for Upload {
     type Data = Bytes;
     type Error = BoxError;
@@ -171,9 +179,9 @@ impl Body for Upload {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         match &mut self.0 {
-            Source::Direct(body) => body.poll(cx).map_ok(Frame::data).map_err(Into::into),
-            Source::Http1(body) => body.poll_frame(cx).map_err(Into::into),
-            Source::Http2(body) => body.poll_frame(cx).map_err(Into::into),
+            Source::Direct(body) => body.poll(cx).map_ok(Frame::data).map_err(incomplete),
+            Source::Http1(body) => body.poll_frame(cx).map_err(incomplete),
+            Source::Http2(body) => body.poll_frame(cx).map_err(incomplete),
         }
     }
 

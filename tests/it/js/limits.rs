@@ -537,3 +537,19 @@ async fn stored_requests_do_not_hold_their_body() {
     let grown = process.status_kib("VmRSS").saturating_sub(before) / 1024;
     assert!(grown < 50, "{grown} MiB more after 50 requests of 2 MiB");
 }
+
+#[tokio::test]
+async fn an_upload_that_ends_early_is_an_error_of_the_client() {
+    let source = "export const requestHandler = (ctx) => ctx.request.text();";
+    let gateway = gateway(&[("reads", source, json!({}))], None);
+    for rest in [
+        "Content-Length: 9\r\n\r\nab",
+        "Transfer-Encoding: chunked\r\n\r\n9\r\nab",
+    ] {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(format!("PUT /reads/ HTTP/1.1\r\nHost: h\r\n{rest}"))
+            .await;
+        conn.finish().await;
+        assert_eq!(conn.read_response().await.status, 400, "{rest}");
+    }
+}
