@@ -1,4 +1,4 @@
-//! The buffers of HTTP/1.1 connections, on both sides of the gateway. Floor 0.
+//! Reads and writes the bytes of HTTP/1.1 connections, on both sides of the gateway. Floor 0.
 //!
 //! Reads go into buffers of the thread. A connection has no buffer of its own, so a silent one takes little memory, and
 //! the few buffers in use stay in the processor's cache.
@@ -52,6 +52,18 @@ pub fn put_header(text: &mut Vec<u8>, name: &str, value: &[u8], title: bool) {
     text.extend_from_slice(b": ");
     text.extend_from_slice(value);
     text.extend_from_slice(b"\r\n");
+}
+
+/// Parses a length of at most 18 digits, without a sign.
+#[inline]
+pub fn parse_length(digits: &[u8]) -> Option<u64> {
+    let next = |sum: u64, digit: &u8| {
+        (digit.is_ascii_digit() && sum < 10u64.pow(17)).then(|| sum * 10 + u64::from(digit - b'0'))
+    };
+    digits
+        .iter()
+        .try_fold(0, next)
+        .filter(|_| !digits.is_empty())
 }
 
 /// A buffer that returns to [`FREE`].

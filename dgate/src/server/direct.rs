@@ -1,8 +1,8 @@
 //! Serves the usual HTTP/1.1 request without hyper, which keeps 17 to 40 KiB of buffers for a connection.
 //!
 //! Here, an exchange holds only the bytes that are not forwarded yet. `request.rs` decides which requests are usual. It
-//! never rejects one: hyper gets every other request with all its bytes. It gives the connection back after the next
-//! request without a body.
+//! never rejects one: hyper gets every other request with all its bytes. hyper returns the connection after it has
+//! served a request without a body.
 //!
 //! ```text
 //!   request::parse ──▶ Handler::call ──▶ response::head ──▶ Sending
@@ -41,7 +41,7 @@ pin_project! {
         // `None` after the handler has returned.
         #[pin]
         call: Option<H::Future>,
-        // `None` before that, and when the response is sent.
+        // Set while the response is being sent.
         sending: Option<Sending<H::Body>>,
         // `None` when the request body has arrived, or cannot arrive.
         feed: Option<Feed>,

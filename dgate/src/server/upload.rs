@@ -162,7 +162,7 @@ impl Stream {
     }
 }
 
-/// A body that fails is the client's error, whoever reads it.
+/// Classifies a failed request body as a client error, so that upstreams, modules and plugins all cause status 400.
 #[cold]
 fn incomplete(cause: impl Into<BoxError>) -> BoxError {
     let error = Error::new(ErrorKind::BadRequest);

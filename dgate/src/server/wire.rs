@@ -5,8 +5,8 @@
 //! responses of hyper so that complete ones can be sent. It also finds out whether the client is still there. A
 //! [`Farewell`](super::farewell::Farewell) closes the connection at the end.
 //!
-//! For each request this costs a few relaxed loads and stores, and no system call, allocation or wake-up. One read
-//! takes the head and recognizes the protocol; hyper and h2 get these bytes again.
+//! For each request this costs a few relaxed loads and stores, and no extra system call or wake-up. One read takes
+//! the head and recognizes the protocol. If hyper or h2 serves the request, it gets these bytes first.
 
 use super::info::ConnInfo;
 use super::protocol::{Begin, Expect, protocol};

@@ -4,6 +4,7 @@
 //! lengths, upgrades, trailers, HTTP/1.0, and all invalid requests.
 
 use bytes::{Buf, Bytes};
+use dgate_core::buffer::parse_length;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use httparse::{ParserConfig, Status};
 use std::mem::MaybeUninit;
@@ -55,7 +56,7 @@ pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<Usual> {
         let name = HeaderName::from_bytes(line.name.as_bytes()).ok()?;
         let is = |text: &str| line.value.eq_ignore_ascii_case(text.as_bytes());
         match name {
-            header::CONTENT_LENGTH if length.is_none() => length = Some(number(line.value)?),
+            header::CONTENT_LENGTH if length.is_none() => length = Some(parse_length(line.value)?),
             header::CONNECTION if is("keep-alive") => {}
             header::CONNECTION if is("close") => is_last = true,
             header::EXPECT if is("100-continue") => expects = true,
@@ -81,13 +82,6 @@ pub(super) fn parse(input: &mut Bytes, limit: usize) -> Option<Usual> {
         expects,
         is_last,
     })
-}
-
-/// A length of 1 to 18 digits, and nothing else.
-pub(super) fn number(digits: &[u8]) -> Option<u64> {
-    let valid = (1..=18).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit);
-    let next = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
-    valid.then(|| digits.iter().fold(0, next))
 }
 
 #[cfg(test)]

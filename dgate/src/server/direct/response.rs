@@ -1,7 +1,7 @@
 //! Writes the head of a response. Only this file decides how the body is framed, so head and body always agree.
 
-use super::request::number;
 use crate::server::date;
+use dgate_core::buffer::{parse_length, put_header};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Body;
 use hyper::ext::ReasonPhrase;
@@ -46,7 +46,7 @@ pub(super) fn head(response: &Response<impl Body>, bare: bool, title: bool) -> H
         match *name {
             header::CONTENT_LENGTH => {
                 // The response to HEAD has the length that GET would return.
-                let declared = number(value.as_bytes());
+                let declared = parse_length(value.as_bytes());
                 let length = known.filter(|_| !bare).or(declared);
                 if let (Some(length), None) = (length, framing)
                     && (bare || !bodiless)
@@ -127,7 +127,7 @@ impl Lines {
     }
 
     fn line(&mut self, name: &str, value: &[u8]) {
-        dgate_core::buffer::put_header(&mut self.text, name, value, self.title);
+        put_header(&mut self.text, name, value, self.title);
     }
 
     fn length(&mut self, length: u64) {

@@ -3,7 +3,7 @@
 use super::super::client::MAX_HEAD;
 use super::super::forward::options;
 use crate::body::BoxError;
-use crate::buffer::COPIED;
+use crate::buffer::{COPIED, parse_length};
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use httparse::{Header, ParserConfig, Status};
@@ -135,7 +135,7 @@ pub(super) fn framing(
                 }
             }
             header::CONTENT_LENGTH => {
-                for this in options(value).map(number) {
+                for this in options(value).map(parse_length) {
                     invalid |= this.is_none() || (length.is_some() && length != this);
                     length = this;
                 }
@@ -163,17 +163,6 @@ pub(super) fn framing(
         None => (Framing::Close, false),
     };
     Ok((framing, sound && keep && !close))
-}
-
-/// A length of at most 18 digits, without a sign.
-fn number(digits: &[u8]) -> Option<u64> {
-    let next = |sum: u64, digit: &u8| {
-        (digit.is_ascii_digit() && sum < 10u64.pow(17)).then(|| sum * 10 + u64::from(digit - b'0'))
-    };
-    digits
-        .iter()
-        .try_fold(0, next)
-        .filter(|_| !digits.is_empty())
 }
 
 #[cfg(test)]
