@@ -143,10 +143,10 @@ impl Machine {
         let _ = self.0.failed.set(error.to_string());
     }
 
-    /// Begins a new cluster with this id.
-    pub(super) fn begin(&self, cluster: &str) -> io::Result<()> {
+    /// Changes the position outside the log, while openraft applies nothing.
+    pub(super) fn edit(&self, change: impl FnOnce(&mut Position)) -> io::Result<()> {
         let mut position = self.0.position.lock();
-        cluster.clone_into(&mut position.cluster);
+        change(&mut position);
         let ledger = self.0.control.ledger();
         ledger
             .set_position(position.to_bytes())
@@ -185,8 +185,8 @@ impl Machine {
                 EntryPayload::Normal(command) => {
                     let (id, work) = command.read().map_err(|e| writing(io::Error::other(e)))?;
                     let result = match work {
-                        Work::Retire(node) => {
-                            position.retired.insert(node);
+                        Work::Id(change) => {
+                            position.apply(change);
                             self.pass(&position)?;
                             Ok(Applied::unchanged(ledger.committed()))
                         }

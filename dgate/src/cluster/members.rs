@@ -1,7 +1,7 @@
 //! Who belongs to the cluster: nodes join as learners, get a vote when they have caught up, and are removed for good.
 
 use super::peers::{CallError, Recipient};
-use super::types::{Command, Member};
+use super::types::{Command, IdChange, Member};
 use super::wire::{self, Change, Changed};
 use super::{Cluster, random_id};
 use openraft::error::{ClientWriteError, RaftError};
@@ -181,7 +181,7 @@ impl Cluster {
                 if self.votes(id) {
                     self.prepare_without(id).await?;
                 }
-                let command = Command::retire(&random_id(), id);
+                let command = Command::id(&random_id(), IdChange::Retire(id));
                 self.raft.client_write(command).await.map_err(failed)?;
                 self.remove(id).await.map(|()| false)
             }

@@ -33,6 +33,7 @@ mod members;
 mod peers;
 mod quota;
 mod releases;
+mod retention;
 #[cfg(test)]
 mod simulation;
 mod snapshot;
@@ -52,7 +53,6 @@ use crate::config::ClusterConfig;
 use crate::control::Control;
 use log::LogStore;
 use machine::Machine;
-use openraft::SnapshotPolicy;
 use parking_lot::Mutex;
 use peers::Peers;
 use std::collections::{BTreeMap, HashMap};
@@ -64,9 +64,6 @@ use std::time::Duration;
 use tls::Trust;
 use tokio::runtime::{Handle, Runtime};
 use types::{Member, Members, Raft};
-
-/// The number of entries that stay in the log behind a snapshot, for nodes that were away for a moment.
-const KEPT: u64 = 500;
 
 /// This node's part of the cluster.
 pub(crate) struct Cluster {
@@ -146,7 +143,8 @@ impl Running {
         let handle = runtime.handle().clone();
         let (runtime, storage) = (OwnRuntime(Some(runtime)), storage.to_owned());
         let started = handle.spawn(async move {
-            let cluster = Cluster::start(id, config, trust, &storage, control, KEPT).await?;
+            let cluster =
+                Cluster::start(id, config, trust, &storage, control, retention::KEPT).await?;
             let listener = tokio::net::TcpListener::from_std(listener)?;
             tokio::spawn(listen::serve(listener, cluster.clone()));
             Ok::<_, io::Error>(cluster)
@@ -184,21 +182,6 @@ impl Running {
     }
 }
 
-fn settings(config: &ClusterConfig, kept: u64) -> io::Result<openraft::Config> {
-    let millis = |time: dgate_core::units::Duration| time.get().as_millis() as u64;
-    let [shortest, longest] = config.election_timeout;
-    let settings = openraft::Config {
-        cluster_name: "dgate".to_owned(),
-        heartbeat_interval: millis(config.heartbeat),
-        election_timeout_min: millis(shortest),
-        election_timeout_max: millis(longest),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_after),
-        max_in_snapshot_log_to_keep: kept,
-        ..openraft::Config::default()
-    };
-    settings.validate().map_err(io::Error::other)
-}
-
 impl Cluster {
     /// Starts everything except the listener, on the current runtime. `kept` entries stay in the log behind a snapshot.
     async fn start(
@@ -213,7 +196,7 @@ impl Cluster {
         let me = Member {
             address: config.address(),
             storage: start::own_storage(id, control.ledger(), machine.has_state())?,
-            commands: types::KINDS.to_owned(),
+            commands: types::kinds(),
         };
         let runtime = Handle::current();
         let peers = Peers::new(
@@ -224,7 +207,7 @@ impl Cluster {
         );
         let log = LogStore::new(id, control.ledger().clone(), machine.clone());
         let creates = start::check(id, &config, control.ledger(), &machine, &peers).await?;
-        let settings = Arc::new(settings(&config, kept)?);
+        let settings = Arc::new(retention::settings(&config, kept)?);
         let raft = Raft::new(id, settings, peers.clone(), log.clone(), machine.clone()).await;
         let raft = raft.map_err(io::Error::other)?;
         let cluster = Arc::new(Self {
@@ -257,6 +240,7 @@ impl Cluster {
         host::spawn(cluster.clone().watch());
         host::spawn(cluster.clone().stand_by());
         cluster.share_quota();
+        cluster.limit_log();
         Ok(cluster)
     }
 
@@ -274,7 +258,7 @@ impl Cluster {
             return Ok(());
         }
         if !known {
-            self.machine.begin(&random_id())?;
+            self.machine.edit(|at| at.cluster = random_id())?;
             let members = BTreeMap::from([(self.id, self.me.clone())]);
             let begun = self.raft.initialize(members).await;
             begun.map_err(io::Error::other)?;

@@ -2,7 +2,7 @@
 
 use super::log::LogStore;
 use super::machine::Machine;
-use super::types::{Command, KINDS, Member, Members, StorageError, Types};
+use super::types::{Command, IdChange, Member, Members, StorageError, Types, kinds};
 use super::{clock, random_id, releases, snapshot, wire};
 use crate::control::{Codec, Control, Ledger};
 use crate::snapshot::{Compiler, Globals};
@@ -82,11 +82,11 @@ fn a_kind_of_command_needs_every_member() {
     let with_learner = |commands| {
         Members::new(
             vec![[1].into()],
-            BTreeMap::from([(1, member(KINDS)), (2, member(commands))]),
+            BTreeMap::from([(1, member(&kinds())), (2, member(commands))]),
         )
     };
-    let command = Command::retire(&random_id(), 3);
-    assert_eq!(releases::all_know(&with_learner(KINDS), &command), Ok(()));
+    let command = Command::id(&random_id(), IdChange::Retire(3));
+    assert_eq!(releases::all_know(&with_learner("cr"), &command), Ok(()));
     assert!(
         releases::all_know(&with_learner("c"), &command)
             .unwrap_err()

@@ -33,7 +33,7 @@ pub(crate) struct Member {
     pub(crate) address: String,
     /// The random id of its storage. With another storage, the node has forgotten its votes and its log.
     pub(super) storage: String,
-    /// The [`KINDS`] of its release.
+    /// The [`kinds`] of its release.
     pub(super) commands: String,
 }
 
@@ -52,7 +52,9 @@ impl Drop for SnapshotFile {
 
 /// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release
 /// would apply it differently.
-pub(super) const KINDS: &str = "cr";
+pub(super) fn kinds() -> String {
+    [Entry::KINDS, "rn"].concat()
+}
 
 /// A command in its written form: an id, its kind and its content.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,8 +64,17 @@ pub(crate) struct Command(pub(super) Arc<str>);
 pub(super) enum Work {
     /// Changes resources or documents.
     Change(Box<Entry>),
-    /// Excludes the id of a removed node for good.
+    /// Changes which ids may take part.
+    Id(IdChange),
+}
+
+/// A change of the ids that may take part.
+#[derive(Clone, Copy)]
+pub(super) enum IdChange {
+    /// Excludes the id of a removed node.
     Retire(u64),
+    /// Allows an excluded id again, for a node with another storage.
+    Renew(u64),
 }
 
 /// The length of an id in hex digits.
@@ -71,11 +82,15 @@ const ID: usize = 32;
 
 impl Command {
     pub(super) fn change(id: &str, entry: &Entry) -> Self {
-        Self(format!("{id}c{}", String::from_utf8_lossy(&entry.to_bytes())).into())
+        let (kind, text) = (entry.kind(), entry.to_bytes());
+        Self(format!("{id}{kind}{}", String::from_utf8_lossy(&text)).into())
     }
 
-    pub(super) fn retire(id: &str, node: u64) -> Self {
-        Self(format!("{id}r{node}").into())
+    pub(super) fn id(id: &str, change: IdChange) -> Self {
+        Self(match change {
+            IdChange::Retire(node) => format!("{id}r{node}").into(),
+            IdChange::Renew(node) => format!("{id}n{node}").into(),
+        })
     }
 
     /// The letter of its kind.
@@ -89,12 +104,14 @@ impl Command {
             .0
             .split_at_checked(ID)
             .ok_or("a command without an id")?;
+        let node = |text: &str| text.parse().map_err(|_| "an invalid node id");
         let work = match rest.split_at_checked(1) {
-            Some(("c", entry)) => {
+            Some((kind, entry)) if Entry::KINDS.contains(kind) => {
                 let entry = Entry::from_bytes(entry.as_bytes()).map_err(|e| e.to_string())?;
                 Work::Change(Box::new(entry))
             }
-            Some(("r", node)) => Work::Retire(node.parse().map_err(|_| "an invalid node id")?),
+            Some(("r", text)) => Work::Id(IdChange::Retire(node(text)?)),
+            Some(("n", text)) => Work::Id(IdChange::Renew(node(text)?)),
             _ => return Err("a command of a later release: update this node".to_owned()),
         };
         Ok((id, work))
@@ -256,6 +273,13 @@ pub(super) struct Position {
 }
 
 impl Position {
+    pub(super) fn apply(&mut self, change: IdChange) {
+        match change {
+            IdChange::Retire(node) => self.retired.insert(node),
+            IdChange::Renew(node) => self.retired.remove(&node),
+        };
+    }
+
     /// The nodes whose removal is complete.
     pub(super) fn removed(&self) -> Vec<u64> {
         let gone = |id: &u64| self.roster.members.iter().all(|(member, _)| member != id);

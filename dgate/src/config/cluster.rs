@@ -3,7 +3,7 @@
 use super::diagnostic::Diagnostic;
 use super::tree::Node;
 use super::{Config, ListenAddr};
-use dgate_core::units::Duration;
+use dgate_core::units::{Duration, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -47,6 +47,9 @@ pub struct ClusterConfig {
     #[serde(default = "snapshot_after")]
     #[schemars(range(min = 10))]
     pub snapshot_after: u64,
+    /// Size of the log above which a node removes older entries, however few there are.
+    #[serde(default = "max_log")]
+    pub max_log: Size,
 }
 
 /// Certificates of a node, in PEM. `dgate cluster cert` creates them.
@@ -77,6 +80,10 @@ fn election_timeout() -> [Duration; 2] {
 
 fn snapshot_after() -> u64 {
     1000
+}
+
+fn max_log() -> Size {
+    Size::mib(64)
 }
 
 impl fmt::Debug for ClusterConfig {

@@ -68,6 +68,14 @@ struct WrittenFile {
 }
 
 impl Entry {
+    /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
+    pub(crate) const KINDS: &str = "c";
+
+    /// The letter of its kind. An entry needs a new letter if the previous release would apply it differently.
+    pub(crate) fn kind(&self) -> char {
+        'c'
+    }
+
     /// An entry with the current time.
     pub(crate) fn now(change: ChangeSet, options: Options) -> Self {
         Self {

@@ -67,7 +67,7 @@ fn commands_keep_their_fields() {
         let old = Command(line.into());
         let new = match old.read().unwrap() {
             (id, Work::Change(entry)) => Command::change(id, &entry),
-            (id, Work::Retire(node)) => Command::retire(id, node),
+            (id, Work::Id(change)) => Command::id(id, change),
         };
         assert!(
             new.kind() == old.kind() && extends(&json(&new), &json(&old)),
