@@ -1,13 +1,20 @@
 //! The log and the vote of this node, in the same store as its state. What was acknowledged survives `kill -9` and a power
 //! failure. Commands are encrypted, because they contain secrets.
 
+mod records;
+mod sizes;
+
+pub(super) use records::{is_left_out, reread};
+pub(super) use sizes::Sizes;
+
 use super::host;
 use super::machine::Machine;
 use super::types::{Ballot, Head, LogEntry, Place, StorageError, Types};
 use crate::ledger::{CLUSTER_LOG as ENTRIES, Ledger, cluster_log_place as place_of};
-use crate::store::Batch;
+use crate::store::{Batch, StoreError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, LogId, OptionalSend, RaftLogReader, StorageIOError, Vote};
+use records::Texts;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -19,6 +26,12 @@ pub(super) const PURGED: &[u8] = b"raft/purged";
 /// A message to another node has about this many bytes of commands, or one command.
 const BATCH: usize = 256 << 10;
 
+/// Commands of up to this many bytes wait in memory until they are applied. The others are read again at their turn.
+const WAITING: u64 = 4 << 20;
+
+/// One batch removes about this many bytes of entries.
+const REMOVED: usize = 2 << 20;
+
 /// A write of up to this many bytes takes less time than the change to another thread.
 const SMALL: usize = 8 << 10;
 
@@ -29,8 +42,8 @@ pub(super) struct LogStore {
     pub(super) machine: Machine,
     /// The id of this node.
     pub(super) id: u64,
-    /// Whether only applied entries are purged. The test suite of openraft purges others too.
-    pub(super) purges_applied: bool,
+    /// Whether only applied entries are purged, and a gap is an error. The test suite of openraft ignores both rules.
+    pub(super) strict: bool,
     /// The last vote that was saved since the start.
     vote: Vote<u64>,
     /// The index of the last appended entry that is not a command: the start of a term, or a change of the members.
@@ -52,18 +65,13 @@ pub(super) fn at(index: u64) -> Vec<u8> {
     [ENTRIES, &index.to_be_bytes()].concat()
 }
 
-/// The key after all entries.
-fn end() -> Vec<u8> {
-    b"raft/log0".to_vec()
-}
-
 impl LogStore {
     pub(super) fn new(id: u64, ledger: Arc<Ledger>, machine: Machine) -> Self {
         Self {
             ledger,
             machine,
             id,
-            purges_applied: true,
+            strict: true,
             vote: Vote::default(),
             barrier: u64::MAX,
         }
@@ -120,61 +128,57 @@ impl LogStore {
             .map_err(writing)
     }
 
-    fn entries(&self, from: u64, to: Option<u64>, bytes: usize) -> Result<Vec<LogEntry>> {
-        if to.is_some_and(|to| to <= from) {
-            return Ok(Vec::new());
+    /// Reads the entries in `from..to`. A large read does not block the runtime.
+    async fn entries(&self, from: u64, to: u64, texts: Texts) -> Result<Vec<LogEntry>> {
+        let first = self.machine.sizes().bytes(from, from.saturating_add(1));
+        let ledger = self.ledger.clone();
+        let read = move || records::read(&ledger, from, to, texts);
+        let entries = match texts == Texts::LeftOut || first > WAITING {
+            true => host::blocking(read).await.map_err(reading)?,
+            false => read(),
+        };
+        let entries = entries.map_err(reading)?;
+        let gap = entries
+            .windows(2)
+            .find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index);
+        match gap.filter(|_| self.strict) {
+            Some(pair) => Err(reading(records::missing(pair[0].log_id.index + 1))),
+            None => Ok(entries),
         }
-        let (store, codec) = self.ledger.storage();
-        let end = to.map_or_else(end, at);
-        let (mut stored, mut size) = (Vec::new(), 0);
-        let mut visit = |_: &[u8], value: &[u8]| {
-            size += value.len();
-            let first = stored.is_empty();
-            if first || size <= bytes {
-                stored.push(value.to_vec());
-            }
-            size <= bytes
-        };
-        store
-            .scan(&at(from), Some(&end), &mut visit)
-            .map_err(reading)?;
-        let entry = |value: Vec<u8>| {
-            let line = value
-                .iter()
-                .position(|byte| *byte == b'\n')
-                .unwrap_or(value.len());
-            let (head, text) = value.split_at(line);
-            let head: Head = serde_json::from_slice(head).map_err(reading)?;
-            let text = match head.has_text() {
-                false => None,
-                true => {
-                    let text = String::from_utf8_lossy(&text[1..]);
-                    Some(
-                        codec
-                            .open(&place_of(head.place.index), &text)
-                            .map_err(reading)?,
-                    )
-                }
-            };
-            Ok(head.entry(text))
-        };
-        stored.into_iter().map(entry).collect()
     }
 
-    fn remove(&self, from: u64, to: Option<u64>, batch: &mut Batch) -> Result<()> {
-        let end = to.map_or_else(end, at);
-        let mut visit = |key: &[u8], _: &[u8]| {
-            batch.delete(key);
-            true
+    /// Removes the entries in `from..to`, in several batches if they are many. `first` is written with the first batch.
+    /// The last entries go first, so that a crash leaves no gap.
+    async fn remove(&self, from: u64, to: u64, first: Batch) -> Result<()> {
+        let this = self.clone();
+        let remove = move || {
+            let store = &**this.ledger.storage().0;
+            let (mut batch, mut end) = (first, at(to));
+            loop {
+                let (mut bytes, mut next) = (0, Vec::new());
+                store.scan_back(&at(from), Some(&end), &mut |key, value| {
+                    batch.delete(key);
+                    bytes += value.len();
+                    next = key.to_vec();
+                    bytes < REMOVED
+                })?;
+                this.machine.disk().write(store, &batch)?;
+                if bytes < REMOVED {
+                    return Ok::<_, StoreError>(());
+                }
+                (batch, end) = (Batch::new(), next);
+            }
         };
-        let store = self.ledger.storage().0;
-        store
-            .scan(&at(from), Some(&end), &mut visit)
-            .map_err(reading)
+        host::blocking(remove)
+            .await
+            .map_err(writing)?
+            .map_err(writing)
     }
 }
 
 impl RaftLogReader<Types> for LogStore {
+    /// openraft reads all committed entries at once, and queues them for the state machine. The commands of a backlog
+    /// are therefore [left out](is_left_out).
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
@@ -185,15 +189,31 @@ impl RaftLogReader<Types> for LogStore {
             Bound::Unbounded => 0,
         };
         let to = match range.end_bound() {
-            Bound::Included(to) => to.checked_add(1),
-            Bound::Excluded(to) => Some(*to),
-            Bound::Unbounded => None,
+            Bound::Included(to) => to.saturating_add(1),
+            Bound::Excluded(to) => *to,
+            Bound::Unbounded => u64::MAX,
         };
-        self.entries(from, to, usize::MAX)
+        let applied = self.machine.read(|position| position.applied);
+        let oldest = from.min(applied.map_or(0, |place| place.index + 1));
+        let backlog = self.machine.sizes().bytes(oldest, to);
+        let texts = match backlog > WAITING {
+            true => Texts::LeftOut,
+            false => Texts::UpTo(usize::MAX),
+        };
+        self.entries(from, to, texts).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>> {
-        self.entries(start, Some(end), BATCH)
+        let entries = self.entries(start, end, Texts::UpTo(BATCH)).await?;
+        let first = entries.first().map(|entry| entry.log_id.index);
+        if !self.strict || first.is_none_or(|first| first == start) {
+            return Ok(entries);
+        }
+        // A replication that is about to end can ask for entries that were just purged.
+        match self.get::<Place>(PURGED)? {
+            Some(purged) if purged.index >= start => Ok(Vec::new()),
+            _ => Err(reading(records::missing(start))),
+        }
     }
 }
 
@@ -202,26 +222,10 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>> {
         let purged: Option<Place> = self.get(PURGED)?;
-        let mut last = None;
-        let mut visit = |_: &[u8], value: &[u8]| {
-            last = Some(value.to_vec());
-            false
-        };
-        let store = self.ledger.storage().0;
-        store
-            .scan_back(&at(0), Some(&end()), &mut visit)
-            .map_err(reading)?;
-        let last = match last {
-            None => purged,
-            Some(value) => {
-                let head = value
-                    .split(|byte| *byte == b'\n')
-                    .next()
-                    .unwrap_or_default();
-                let head: Head = serde_json::from_slice(head).map_err(reading)?;
-                Some(head.place)
-            }
-        };
+        // An interrupted purge leaves entries behind that no longer count.
+        let from = purged.map_or(0, |place| place.index + 1);
+        let last = records::last(&self.ledger, from).map_err(reading)?;
+        let last = last.or(purged);
         Ok(LogState {
             last_purged_log_id: purged.map(Into::into),
             last_log_id: last.map(Into::into),
@@ -271,6 +275,7 @@ impl RaftLogStorage<Types> for LogStore {
                 value.push(b'\n');
                 value.extend(codec.seal(&place_of(head.place.index), &text).into_bytes());
             }
+            self.machine.sizes().push(head.place.index, value.len());
             batch.put(at(head.place.index), value);
         }
         if self.leads_others() {
@@ -286,20 +291,21 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<()> {
-        let mut batch = Batch::new();
-        self.remove(log_id.index, None, &mut batch)?;
-        self.write(batch).await
+        self.remove(log_id.index, u64::MAX, Batch::new()).await?;
+        self.machine.sizes().truncate(log_id.index);
+        Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<()> {
         // openraft purges while it installs a snapshot. A crash between the two would leave neither the log nor the state.
-        if self.purges_applied {
+        if self.strict {
             self.machine.reached(log_id.index).await.map_err(writing)?;
         }
         let mut batch = Batch::new();
-        self.remove(0, Some(log_id.index + 1), &mut batch)?;
         let place = serde_json::to_vec(&Place::from(log_id)).map_err(writing)?;
         batch.put(PURGED, place);
-        self.write(batch).await
+        self.remove(0, log_id.index + 1, batch).await?;
+        self.machine.sizes().purge(log_id.index);
+        Ok(())
     }
 }

@@ -1,10 +1,11 @@
-//! The state machine: applies the log to the control plane of this node, and makes and installs snapshots.
-//!
-//! The store has the state, so a snapshot is only a position until another node needs the file. Changes wait while the file
-//! is written. It can be newer than that position, and the receiver uses the position in the file.
+//! The state machine: applies the log to the control plane of this node. `snapshots` makes and installs snapshots.
+
+mod snapshots;
 
 use super::disk::Disk;
 use super::flush::Flush;
+use super::log::{self, Sizes};
+use super::retention::Holds;
 use super::types::{
     LogEntry, Member, Place, Position, Roster, SnapshotFile, StorageError, Types, Work,
 };
@@ -15,37 +16,31 @@ use openraft::{
     EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
     StoredMembership,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use snapshots::Snapshots;
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-
-/// For what the lines of a snapshot are encrypted.
-const SEALED_FOR: &str = "cluster/snapshot";
 
 type Result<T> = std::result::Result<T, StorageError>;
 type Waiting = HashMap<String, oneshot::Sender<std::result::Result<Applied, Rejection>>>;
 
 /// The state machine of this node.
 #[derive(Clone)]
-pub(super) struct Machine(Arc<Inner>);
+pub(crate) struct Machine(Arc<Inner>);
 
 struct Inner {
     control: Arc<Control>,
     position: Mutex<Position>,
     /// Calls on this node that wait for their command to be applied, by its id.
     waiting: Mutex<Waiting>,
-    folder: PathBuf,
-    keeping: Mutex<()>,
     disk: Disk,
     flush: Flush,
-    /// The position of the last snapshot that openraft knows.
-    announced: Mutex<Option<Position>>,
-    /// Held while a file is written for another node.
-    preparing: Mutex<()>,
+    sizes: Mutex<Sizes>,
+    holds: Holds,
+    snapshots: Snapshots,
     /// Why the state machine has stopped.
     failed: std::sync::OnceLock<String>,
 }
@@ -66,33 +61,22 @@ async fn off_the_runtime<T: Send + 'static>(
 }
 
 impl Machine {
-    /// `folder` is the storage directory.
+    /// `folder` is the storage directory. If a crash has interrupted the installation of a snapshot, this finishes it.
     pub(super) fn new(control: Arc<Control>, folder: &Path) -> io::Result<Self> {
-        // The state is in the store. A snapshot of an earlier run may be older than the log, or have an old key, so
-        // openraft makes a new one when another node needs it.
-        for entry in std::fs::read_dir(folder)? {
-            let path = entry?.path();
-            let own = path
-                .extension()
-                .is_none_or(|id| id.len() == super::random_id().len());
-            if own && path.file_stem().is_some_and(|name| name == "snapshot") {
-                std::fs::remove_file(path)?;
-            }
-        }
+        snapshots::recover(&control, folder)?;
         let position = control.ledger().position().map_err(io::Error::other)?;
         let position = position
             .map(|bytes| serde_json::from_slice(&bytes))
             .transpose()?;
         Ok(Self(Arc::new(Inner {
             flush: Flush::new(control.ledger().clone()),
+            sizes: Mutex::new(Sizes::of(control.ledger()).map_err(io::Error::other)?),
             control,
             position: Mutex::new(position.unwrap_or_default()),
             waiting: Mutex::default(),
-            folder: folder.to_owned(),
-            keeping: Mutex::default(),
             disk: Disk::default(),
-            announced: Mutex::default(),
-            preparing: Mutex::default(),
+            holds: Holds::default(),
+            snapshots: Snapshots::new(folder),
             failed: std::sync::OnceLock::new(),
         })))
     }
@@ -124,6 +108,16 @@ impl Machine {
         &self.0.disk
     }
 
+    /// The sizes of the entries in the log.
+    pub(super) fn sizes(&self) -> MutexGuard<'_, Sizes> {
+        self.0.sizes.lock()
+    }
+
+    /// The entries that other nodes still need.
+    pub(super) fn holds(&self) -> &Holds {
+        &self.0.holds
+    }
+
     /// Waits until the stored state contains the log up to an index.
     pub(super) async fn reached(&self, index: u64) -> io::Result<()> {
         while self
@@ -146,11 +140,14 @@ impl Machine {
     /// Changes the position outside the log, while openraft applies nothing.
     pub(super) fn edit(&self, change: impl FnOnce(&mut Position)) -> io::Result<()> {
         let mut position = self.0.position.lock();
-        change(&mut position);
+        let mut changed = position.clone();
+        change(&mut changed);
         let ledger = self.0.control.ledger();
         ledger
-            .set_position(position.to_bytes())
-            .map_err(io::Error::other)
+            .set_position(changed.to_bytes())
+            .map_err(io::Error::other)?;
+        *position = changed;
+        Ok(())
     }
 
     /// Returns the result of a command as soon as this node has applied it.
@@ -171,7 +168,10 @@ impl Machine {
         let ledger = self.0.control.ledger();
         let mut results = Vec::new();
         let (count, mut documents) = (entries.len(), 0);
-        for entry in entries {
+        for mut entry in entries {
+            if log::is_left_out(&entry) {
+                entry = log::reread(ledger, entry.log_id).map_err(writing)?;
+            }
             let mut position = self.0.position.lock().clone();
             let place = Place::from(entry.log_id);
             position.applied = Some(place);
@@ -226,164 +226,11 @@ impl Machine {
         let write = || Ok(self.0.control.ledger().set_position(position.to_bytes())?);
         self.0.disk.retry(is_full, write).map_err(writing)
     }
-
-    fn current(&self) -> PathBuf {
-        self.0.folder.join("snapshot")
-    }
-
-    /// A file for a snapshot that is being written.
-    pub(super) fn new_file(&self) -> SnapshotFile {
-        let name = format!("snapshot.{}", super::random_id());
-        SnapshotFile(self.0.folder.join(name))
-    }
-
-    /// Writes lines to a snapshot file, each encrypted.
-    pub(super) fn writer(&self, file: &SnapshotFile) -> io::Result<Lines> {
-        Ok(Lines {
-            control: self.0.control.clone(),
-            file: BufWriter::new(File::create(&file.0)?),
-        })
-    }
-
-    /// Reads the lines of a snapshot file.
-    pub(super) fn reader(
-        &self,
-        file: &SnapshotFile,
-    ) -> io::Result<impl Iterator<Item = io::Result<String>> + Send + use<>> {
-        let control = self.0.control.clone();
-        let lines = BufReader::new(File::open(&file.0)?).lines();
-        Ok(lines.map(move |line| {
-            let codec = control.ledger().storage().1;
-            codec.open(SEALED_FOR, &line?).map_err(io::Error::other)
-        }))
-    }
-
-    /// Notes the current state as the last snapshot.
-    fn announce(&self) -> Snapshot<Types> {
-        let mut announced = self.0.announced.lock();
-        self.snapshot_at(announced.insert(self.position()))
-    }
-
-    fn snapshot_at(&self, position: &Position) -> Snapshot<Types> {
-        Snapshot {
-            meta: position.meta(),
-            snapshot: Box::new(SnapshotFile(self.current())),
-        }
-    }
-
-    /// Writes the file of a snapshot, unless the current file contains the log up to `last`. Blocks.
-    pub(super) fn prepare(&self, last: Option<LogId<u64>>) -> io::Result<()> {
-        let _turn = self.0.preparing.lock();
-        if self
-            .kept()?
-            .is_some_and(|kept| kept.meta.last_log_id >= last)
-        {
-            return Ok(());
-        }
-        let file = self.new_file();
-        let mut lines = self.writer(&file)?;
-        let mut failed = None;
-        let copied = self
-            .0
-            .control
-            .ledger()
-            .copy(&mut |line| lines.write(line).map_err(|e| failed = Some(e)).is_ok());
-        if let Some(error) = failed {
-            return Err(error);
-        }
-        copied.map_err(io::Error::other)?;
-        lines.finish()?;
-        self.keep(&file)
-    }
-
-    /// Makes a complete file the current snapshot, unless that is newer.
-    fn keep(&self, file: &SnapshotFile) -> io::Result<()> {
-        let _turn = self.0.keeping.lock();
-        let index = |position: Position| position.applied.map(|place| place.index);
-        let new = index(position_in(&mut self.reader(file)?)?);
-        let current = self
-            .kept()?
-            .and_then(|kept| Some(kept.meta.last_log_id?.index));
-        if file.0 == self.current() {
-            return Ok(());
-        }
-        if current > new {
-            return std::fs::remove_file(&file.0);
-        }
-        std::fs::rename(&file.0, self.current())
-    }
-
-    fn kept(&self) -> io::Result<Option<Snapshot<Types>>> {
-        let file = SnapshotFile(self.current());
-        let mut lines = match self.reader(&file) {
-            Ok(lines) => lines,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let position = position_in(&mut lines)?;
-        Ok(Some(Snapshot {
-            meta: position.meta(),
-            snapshot: Box::new(file),
-        }))
-    }
-
-    fn install(&self, file: &SnapshotFile) -> io::Result<()> {
-        let position = position_in(&mut self.reader(file)?)?;
-        let replaced = self.0.disk.retry(is_full, || match self.reader(file) {
-            Ok(lines) => self
-                .0
-                .control
-                .replace(&mut lines.skip(1), position.to_bytes()),
-            Err(source) => Err(StoreError::Io {
-                path: file.0.clone(),
-                source,
-            }
-            .into()),
-        });
-        replaced.map_err(io::Error::other)?;
-        *self.0.position.lock() = position;
-        self.announce();
-        self.keep(file)
-    }
-}
-
-/// The position of a snapshot, which is its first line.
-fn position_in(lines: &mut dyn Iterator<Item = io::Result<String>>) -> io::Result<Position> {
-    let first = lines
-        .next()
-        .ok_or_else(|| io::Error::other("the snapshot is empty"))?;
-    Ok(serde_json::from_str(&first?)?)
-}
-
-/// The lines of a snapshot on their way to the disk.
-pub(super) struct Lines {
-    control: Arc<Control>,
-    file: BufWriter<File>,
-}
-
-impl Lines {
-    pub(super) fn write(&mut self, line: &str) -> io::Result<()> {
-        let codec = self.control.ledger().storage().1;
-        self.file
-            .write_all(codec.seal(SEALED_FOR, line).as_bytes())?;
-        self.file.write_all(b"\n")
-    }
-
-    /// The file needs no sync, because the next start deletes it.
-    pub(super) fn finish(mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>> {
-        let snapshot = self.announce();
-        // The test suite of openraft installs snapshots without the network, which prepares the file.
-        #[cfg(test)]
-        if !super::simulation::scheduler::is_running() {
-            self.prepare(snapshot.meta.last_log_id).map_err(writing)?;
-        }
-        Ok(snapshot)
+        Ok(self.announce())
     }
 }
 
@@ -415,7 +262,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>> {
-        Ok(Box::new(self.new_file()))
+        Ok(Box::new(SnapshotFile::Unwritten(self.clone())))
     }
 
     async fn install_snapshot(
@@ -424,13 +271,12 @@ impl RaftStateMachine<Types> for Machine {
         snapshot: Box<SnapshotFile>,
     ) -> Result<()> {
         let this = self.clone();
-        off_the_runtime(move || this.install(&snapshot).map_err(writing))
+        off_the_runtime(move || this.install(*snapshot).map_err(writing))
             .await
             .inspect_err(|e| self.fail(e))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>> {
-        let announced = self.0.announced.lock().clone();
-        Ok(announced.map(|position| self.snapshot_at(&position)))
+        Ok(self.announced())
     }
 }

@@ -1,13 +1,35 @@
-//! How much of the log a node keeps.
+//! How much of the log a node keeps. It removes old entries when the log has too many entries or too many bytes, except
+//! those that a node which is catching up still needs (`holds`).
+//!
+//! The limits apply to the stored log, so restarts do not matter. openraft's own policy is switched off, because it
+//! counts entries since the start, and knows neither their sizes nor the progress of a snapshot.
 
-use super::Cluster;
+mod holds;
+
+pub(super) use holds::Holds;
+
+use super::log::Sizes;
+use super::{Cluster, host};
 use crate::config::ClusterConfig;
 use openraft::SnapshotPolicy;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The number of entries that stay in the log behind a snapshot, for nodes that were away for a moment.
 pub(super) const KEPT: u64 = 500;
+
+/// For other nodes, the log grows to this multiple of `max_log`, plus the size of their snapshot.
+const HELD: u64 = 4;
+
+/// One purge removes about this many bytes, because a leader sends no heartbeats meanwhile.
+const STEP: u64 = 4 << 20;
+
+/// The interval of the checks.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause between two steps.
+const PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) fn settings(config: &ClusterConfig, kept: u64) -> io::Result<openraft::Config> {
     let millis = |time: dgate_core::units::Duration| time.get().as_millis() as u64;
@@ -17,14 +39,93 @@ pub(super) fn settings(config: &ClusterConfig, kept: u64) -> io::Result<openraft
         heartbeat_interval: millis(config.heartbeat),
         election_timeout_min: millis(shortest),
         election_timeout_max: millis(longest),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_after),
+        snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: kept,
+        // No log is this long, so openraft purges only when it is told to.
+        purge_batch_size: u64::MAX / 2,
         ..openraft::Config::default()
     };
     settings.validate().map_err(io::Error::other)
 }
 
+/// Decides which entries are removed.
+pub(super) struct Retention {
+    kept: u64,
+    snapshot_after: u64,
+    max_bytes: u64,
+    /// The first entry that stays, while the log is being shortened.
+    goal: u64,
+}
+
+impl Retention {
+    pub(super) fn new(config: &ClusterConfig, kept: u64) -> Self {
+        Self {
+            kept,
+            snapshot_after: config.snapshot_after,
+            max_bytes: config.max_log.bytes(),
+            goal: 0,
+        }
+    }
+
+    /// The entry before which the next purge ends. `first` is the first entry that is not purged, and the entries
+    /// before `covered` are in a snapshot.
+    pub(super) fn next(
+        &mut self,
+        sizes: &Sizes,
+        holds: &Holds,
+        first: u64,
+        covered: u64,
+    ) -> Option<u64> {
+        let end = sizes.end();
+        let too_many = end.saturating_sub(first) >= self.kept.saturating_add(self.snapshot_after);
+        if too_many || sizes.bytes(first, end) > self.max_bytes {
+            let by_size = sizes.start_of_last(self.max_bytes / 2);
+            self.goal = by_size.max(end.saturating_sub(self.kept));
+        }
+        // A node that needs more than that is better served by a snapshot, or too slow to ever catch up.
+        let limit = self.max_bytes.saturating_mul(HELD);
+        let needed = holds.first_needed(|needed, snapshot| {
+            needed >= first && sizes.bytes(needed, end) <= limit.saturating_add(snapshot)
+        });
+        let next = self.goal.min(covered).min(sizes.after(first, STEP));
+        Some(next.min(needed.unwrap_or(u64::MAX))).filter(|next| *next > first)
+    }
+}
+
 impl Cluster {
     /// Starts the task that shortens the log.
-    pub(super) fn limit_log(self: &Arc<Self>) {}
+    pub(super) fn limit_log(self: &Arc<Self>) {
+        let (raft, machine) = (self.raft.clone(), self.machine.clone());
+        let mut retention = Retention::new(&self.config, raft.config().max_in_snapshot_log_to_keep);
+        host::spawn(async move {
+            loop {
+                let [first, covered, applied] = {
+                    let metrics = raft.metrics();
+                    let now = metrics.borrow();
+                    [now.purged, now.snapshot, now.last_applied]
+                        .map(|id| id.map_or(0, |id| id.index + 1))
+                };
+                let (next, bytes) = {
+                    let sizes = machine.sizes();
+                    let next = retention.next(&sizes, machine.holds(), first, covered);
+                    (next, sizes.bytes(0, u64::MAX))
+                };
+                metrics::gauge!("dgate_cluster_log_size_bytes").set(bytes as f64);
+                // A snapshot is only a position. A node gets the entries after it again, so it should be recent.
+                if applied > covered && raft.trigger().snapshot().await.is_err() {
+                    return;
+                }
+                if let Some(next) = next
+                    && raft.trigger().purge_log(next - 1).await.is_err()
+                {
+                    return;
+                }
+                // Waits for openraft, so that requests do not pile up while it waits for the disk.
+                if raft.with_raft_state(|_| ()).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(next.map_or(INTERVAL, |_| PAUSE)).await;
+            }
+        });
+    }
 }

@@ -1,15 +1,23 @@
 //! Snapshots on their way to another node: a head, a frame for each line, and an empty frame at the end. The lines are in
-//! clear text inside the encrypted connection.
+//! clear text inside the encrypted connection. On both nodes they rest in a `file` for the time of the transfer.
+//!
+//! An empty message asks the receiver for its [`Receipt`].
 
-use super::machine::{Lines, Machine};
-use super::types::{Ballot, Position, SnapshotFile, Types};
+mod file;
+
+pub(super) use file::{Lines, Spool, check_room};
+
+use super::machine::Machine;
+use super::types::{Ballot, Position, Types};
 use super::wire::{self, Body, SnapshotHead};
 use super::{Cluster, host};
+use crate::ledger::{Ledger, LedgerError};
 use bytes::{Bytes, BytesMut};
 use futures_util::{TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use openraft::Snapshot;
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,26 +28,35 @@ const PART: usize = 256 << 10;
 /// The longest pause of the sender.
 const IDLE: Duration = Duration::from_secs(30);
 
-type Unread = Box<dyn Iterator<Item = io::Result<String>> + Send>;
+/// Why a second snapshot is rejected. A node without [`Receipt`]s answers an empty message with this text too.
+pub(super) const BUSY: &str = "this node is receiving another snapshot";
 
-/// The message with a snapshot, which is read while it is sent.
-pub(super) async fn body(
-    machine: Machine,
-    vote: Ballot,
-    snapshot: Snapshot<Types>,
-) -> io::Result<Body> {
-    let open = move || -> io::Result<Unread> {
-        machine.prepare(snapshot.meta.last_log_id)?;
-        let head = serde_json::to_string(&SnapshotHead { vote })?;
-        let lines = std::iter::once(Ok(head)).chain(machine.reader(&snapshot.snapshot)?);
-        Ok(Box::new(lines.chain([Ok(String::new())])))
-    };
-    let lines = host::blocking(move || open().map(Outgoing))
-        .await?
-        .inspect_err(|error| {
-            tracing::error!(%error, "cannot write a snapshot for another node");
-        })?;
-    Ok(lines.into_body())
+type Unread = Box<dyn Iterator<Item = io::Result<String>> + Send>;
+type Check = Box<dyn FnMut(&str) -> Result<bool, LedgerError> + Send>;
+
+/// The content of a snapshot, for openraft.
+pub(crate) enum SnapshotFile {
+    /// The state of this machine. The file is written when another node needs it.
+    Unwritten(Machine),
+    /// A file that another node has sent.
+    Received(Arc<Spool>),
+}
+
+/// How far a node is with the snapshots that it gets.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    /// Whether it receives or installs one.
+    pub(super) busy: bool,
+    /// Grows as long as that makes progress.
+    pub(super) steps: u64,
+}
+
+/// The message with a snapshot, which is read while it is sent. It fails once the caller has dropped the file, so a
+/// connection that hangs does not keep the file.
+pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
+    let head = serde_json::to_string(&SnapshotHead { vote })?;
+    let lines = std::iter::once(Ok(head)).chain(file.lines());
+    Ok(Outgoing(Box::new(lines.chain([Ok(String::new())]))).into_body())
 }
 
 /// The rest of a snapshot that is being sent.
@@ -65,19 +82,33 @@ impl Outgoing {
     }
 }
 
+/// The next bytes of a message.
+async fn next_part(body: &mut Body) -> io::Result<Option<Bytes>> {
+    while let Some(frame) = tokio::time::timeout(IDLE, body.frame()).await? {
+        let data = frame?.into_data().unwrap_or_default();
+        if !data.is_empty() {
+            return Ok(Some(data));
+        }
+    }
+    Ok(None)
+}
+
 /// Receives a snapshot into a file, and installs it.
 pub(super) async fn receive(cluster: &Arc<Cluster>, mut body: Body) -> io::Result<Bytes> {
-    let _only_one = cluster
-        .receiving
-        .try_lock()
-        .map_err(|_| io::Error::other("this node is receiving another snapshot"))?;
-    let machine = cluster.machine.clone();
-    let mut incoming = host::blocking(move || Incoming::new(&machine)).await??;
-    while let Some(part) = tokio::time::timeout(IDLE, body.frame()).await? {
-        let data = part?.into_data().unwrap_or_default();
-        incoming = host::blocking(move || incoming.write(&data)).await??;
+    let first = next_part(&mut body).await?;
+    let only_one = cluster.receiving.try_lock();
+    // An installation goes on after its sender has given up.
+    let mut receipt = cluster.machine.receipt();
+    receipt.busy |= only_one.is_err();
+    let Some(first) = first else {
+        return Ok(wire::message(&receipt));
+    };
+    if receipt.busy {
+        return Err(io::Error::other(BUSY));
     }
-    let (vote, snapshot) = host::blocking(move || incoming.finish()).await??;
+    let stored = store(&cluster.machine, first, body).await;
+    let (vote, snapshot) =
+        stored.inspect_err(|error| tracing::warn!(%error, "cannot receive a snapshot"))?;
     let installed = cluster
         .raft
         .install_full_snapshot(vote.into(), snapshot)
@@ -86,31 +117,49 @@ pub(super) async fn receive(cluster: &Arc<Cluster>, mut body: Body) -> io::Resul
     Ok(wire::message(&SnapshotHead { vote }))
 }
 
-/// Writes the parts of a message to a file. All its functions block.
+async fn store(
+    machine: &Machine,
+    first: Bytes,
+    mut body: Body,
+) -> io::Result<(Ballot, Snapshot<Types>)> {
+    let own = machine.clone();
+    let mut incoming = host::blocking(move || Incoming::new(&own)?.write(&first)).await??;
+    while let Some(part) = next_part(&mut body).await? {
+        machine.step();
+        incoming = host::blocking(move || incoming.write(&part)).await??;
+    }
+    host::blocking(move || incoming.finish()).await?
+}
+
+/// Checks the parts of a message, and writes them to a file. An installation cannot be undone, so nothing that it
+/// would reject gets that far. All functions block.
 pub(super) struct Incoming {
     lines: Lines,
-    file: SnapshotFile,
+    check: Check,
     rest: BytesMut,
     vote: Option<Ballot>,
     position: Option<Position>,
+    complete: bool,
     ended: bool,
 }
 
 impl Incoming {
     pub(super) fn new(machine: &Machine) -> io::Result<Self> {
-        let file = machine.new_file();
         Ok(Self {
-            lines: machine.writer(&file)?,
-            file,
+            lines: machine.new_file()?.durable(),
+            check: Box::new(Ledger::check_copy()),
             rest: BytesMut::new(),
             vote: None,
             position: None,
+            complete: false,
             ended: false,
         })
     }
 
     pub(super) fn write(mut self, part: &[u8]) -> io::Result<Self> {
-        self.rest.extend_from_slice(part);
+        if !self.ended {
+            self.rest.extend_from_slice(part);
+        }
         while !self.ended
             && let Some(frame) = wire::next(&mut self.rest)?
         {
@@ -122,19 +171,33 @@ impl Incoming {
                     self.lines.write(line)?;
                 }
                 _ if line.is_empty() => self.ended = true,
-                _ => self.lines.write(line)?,
+                _ => {
+                    self.complete = (self.check)(line).map_err(rejected)?;
+                    self.lines.write(line)?;
+                }
             }
         }
         Ok(self)
     }
 
     pub(super) fn finish(self) -> io::Result<(Ballot, Snapshot<Types>)> {
-        // A cancelled request can look like a complete one, and a failed installation would stop this node.
-        let (Some(vote), Some(position), true) = (self.vote, self.position, self.ended) else {
+        // A cancelled request can look like a complete one.
+        let whole = self.ended && self.complete;
+        let (Some(vote), Some(position), true) = (self.vote, self.position, whole) else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
-        self.lines.finish()?;
-        let (meta, snapshot) = (position.meta(), Box::new(self.file));
+        let snapshot = Box::new(SnapshotFile::Received(self.lines.finish()?));
+        let meta = position.meta();
         Ok((vote, Snapshot { meta, snapshot }))
+    }
+}
+
+/// The advice of the ledger is about its own storage, and does not apply to a snapshot.
+fn rejected(error: LedgerError) -> io::Error {
+    match error {
+        LedgerError::Unreadable(why) => {
+            io::Error::other(format!("{why}; give this node the release of the leader"))
+        }
+        other => io::Error::other(other),
     }
 }

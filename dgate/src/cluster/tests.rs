@@ -1,9 +1,13 @@
 //! The parts of a node that need no network, and openraft's own test suite.
 
+mod limits;
+mod node;
+mod snapshots;
+
 use super::log::LogStore;
 use super::machine::Machine;
 use super::types::{Command, IdChange, Member, Members, StorageError, Types, kinds};
-use super::{clock, random_id, releases, snapshot, wire};
+use super::{clock, random_id, releases};
 use crate::control::{Codec, Control, Ledger};
 use crate::snapshot::{Compiler, Globals};
 use crate::store::SledStore;
@@ -28,7 +32,7 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
         let ledger = control.ledger().clone();
         let machine = Machine::new(Arc::new(control), dir.path()).unwrap();
         let mut log = LogStore::new(77, ledger, machine.clone());
-        log.purges_applied = false;
+        log.strict = false;
         Ok((dir, log, machine))
     }
 }
@@ -45,25 +49,6 @@ async fn a_restarted_leader_needs_a_new_election() {
         .await
         .unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(3, log.id)));
-}
-
-#[tokio::test]
-async fn an_incomplete_snapshot_is_rejected_and_leaves_no_file() {
-    let (dir, _, machine) = Builder.build().await.unwrap();
-    let vote = Vote::new_committed(1, 1).into();
-    let parts = [
-        wire::message(&wire::SnapshotHead { vote }),
-        wire::text("{}"),
-        wire::text("line"),
-        wire::text(""),
-    ];
-    for count in 0..=parts.len() {
-        let incoming = snapshot::Incoming::new(&machine).unwrap();
-        let stored = incoming.write(&parts[..count].concat()).unwrap().finish();
-        assert_eq!(stored.is_ok(), count == parts.len());
-    }
-    let mut files = std::fs::read_dir(dir.path()).unwrap();
-    assert!(files.all(|file| file.unwrap().path().file_stem().unwrap() != "snapshot"));
 }
 
 #[test]

@@ -6,8 +6,9 @@ use openraft::{EntryPayload, LeaderId, LogId, Membership, SnapshotMeta, StoredMe
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
+
+pub(crate) use super::snapshot::SnapshotFile;
 
 openraft::declare_raft_types!(
     /// The types with which openraft works.
@@ -35,19 +36,6 @@ pub(crate) struct Member {
     pub(super) storage: String,
     /// The [`kinds`] of its release.
     pub(super) commands: String,
-}
-
-/// A file with a snapshot, encrypted with the key of this node.
-#[derive(Debug)]
-pub(crate) struct SnapshotFile(pub(super) PathBuf);
-
-impl Drop for SnapshotFile {
-    /// Deletes a file that has not become the current snapshot, which is the one without an extension.
-    fn drop(&mut self) {
-        if self.0.extension().is_some() {
-            let _ = std::fs::remove_file(&self.0);
-        }
-    }
 }
 
 /// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release

@@ -1,26 +1,27 @@
 //! Copies the state to another node of a cluster: resources, documents and the history. A copy consists of
 //! lines of JSON and contains sensitive fields in clear text, so it only travels and rests encrypted.
+//!
+//! The lines have a fixed order: the counters, resources and rollouts, and then documents, revisions, changes and
+//! sources, each in the order of their keys. `check` verifies a copy, and `replace` installs it.
 
-use super::documents::StoredDocument;
-use super::record::{Meta, place};
+mod check;
+mod pages;
+mod replace;
+
+use super::record::place;
 use super::revisions::ChangeRecord;
-use super::sources::{Sources, records_with};
 use super::{Ledger, LedgerError, Revision, Unreadable, layout, to_bytes};
-use crate::config::Node;
 use crate::resource::rollout::Rollout;
-use crate::resource::{FileDigest, Key, Kind, Spec, State};
+use crate::resource::{FileDigest, Key};
 use crate::store::Batch;
+use pages::{Pages, Records};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::cell::Cell;
-use std::io;
 use std::sync::Arc;
 use time::OffsetDateTime;
 
 const VERSION: u32 = 1;
-
-/// The records that are read at once, in bytes.
-const PAGE: usize = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -69,6 +70,49 @@ enum Line {
     },
 }
 
+/// The parts of a copy that can be larger than the memory, in the order of their lines.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Section {
+    Documents,
+    Revisions,
+    Changes,
+    Sources,
+}
+
+impl Section {
+    const ALL: [Self; 4] = [
+        Self::Documents,
+        Self::Revisions,
+        Self::Changes,
+        Self::Sources,
+    ];
+
+    fn prefix(self) -> Vec<u8> {
+        match self {
+            Self::Documents => layout::documents(None, None),
+            Self::Revisions => layout::REVISIONS.into(),
+            Self::Changes => layout::CHANGES.into(),
+            Self::Sources => layout::SOURCES.into(),
+        }
+    }
+}
+
+impl Line {
+    /// The section of this line, and its key in the store.
+    fn key(&self) -> Option<(Section, Vec<u8>)> {
+        Some(match self {
+            Self::Document { key, .. } => (Section::Documents, key.clone().into_bytes()),
+            Self::Revision(revision) => (Section::Revisions, layout::revision(revision.id)),
+            Self::Change { number, .. } => (
+                Section::Changes,
+                [layout::CHANGES.as_bytes(), number].concat(),
+            ),
+            Self::Source { hash, .. } => (Section::Sources, layout::source(hash)),
+            _ => return None,
+        })
+    }
+}
+
 impl Ledger {
     /// Copies the state at one moment. The first line is the position in the log of the cluster at that moment. Writers
     /// wait until `write` has got all lines; it returns false to stop.
@@ -107,189 +151,66 @@ impl Ledger {
         for rollout in state.rollouts().values() {
             go_on = go_on && line(&Line::Rollout(Box::new(Rollout::clone(rollout))));
         }
-        go_on = go_on && self.copy_documents(&mut line)? && self.copy_history(&mut line)?;
-        if go_on {
+        if go_on && self.copy_records(&self.store, &mut line)? {
             line(&Line::End { lines: lines.get() });
         }
         Ok(())
     }
 
-    fn copy_documents(&self, line: &mut dyn FnMut(&Line) -> bool) -> Result<bool, LedgerError> {
-        self.in_pages(&layout::documents(None, None), |key, record| {
-            let (key, record) = (text(key), text(record));
-            Ok(line(&Line::Document { key, record }))
-        })
-    }
-
-    fn copy_history(&self, line: &mut dyn FnMut(&Line) -> bool) -> Result<bool, LedgerError> {
-        let unreadable = |error| Unreadable::new("revision", error);
-        let mut go_on = self.in_pages(layout::REVISIONS.as_bytes(), |_, bytes| {
-            let revision = serde_json::from_slice(bytes).map_err(unreadable)?;
-            Ok(line(&Line::Revision(revision)))
-        })?;
-        go_on = go_on
-            && self.in_pages(layout::CHANGES.as_bytes(), |key, bytes| {
-                let mut record: Box<ChangeRecord> =
-                    serde_json::from_slice(bytes).map_err(unreadable)?;
-                convert_sensitive(&mut record, |place, text| self.codec.open(place, text))?;
-                let number = key[layout::CHANGES.len()..].to_vec();
-                Ok(line(&Line::Change { number, record }))
-            })?;
-        Ok(go_on
-            && self.in_pages(layout::SOURCES.as_bytes(), |key, source| {
-                let (hash, text) = (text(&key[layout::SOURCES.len()..]), text(source));
-                let records = records_with(&*self.store, &hash)?;
-                Ok(line(&Line::Source {
-                    hash,
-                    text,
-                    records,
-                }))
-            })?)
-    }
-
-    /// Visits all keys with a prefix, and returns false if `visit` has stopped it. It reads pages, because nobody can
-    /// write to the store during a scan.
-    fn in_pages(
+    /// Copies documents and the history. Returns false if `line` has stopped it.
+    fn copy_records(
         &self,
-        prefix: &[u8],
-        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, LedgerError>,
+        records: &dyn Records,
+        line: &mut dyn FnMut(&Line) -> bool,
     ) -> Result<bool, LedgerError> {
-        let (mut from, end) = (prefix.to_vec(), layout::end_of(prefix));
-        loop {
-            let (mut page, mut size) = (Vec::new(), 0);
-            self.store.scan(&from, Some(&end), &mut |key, value| {
-                size += value.len();
-                page.push((key.to_vec(), value.to_vec()));
-                size < PAGE
-            })?;
-            let Some((last, _)) = page.last() else {
-                return Ok(true);
-            };
-            from = [last.as_slice(), b"\0"].concat();
-            for (key, value) in page {
-                if !visit(&key, &value)? {
+        for section in Section::ALL {
+            let mut pages = Pages::new(records, section.prefix());
+            while let Some((key, value)) = pages.next_if(|_| true)? {
+                if !line(&self.line_of(records, section, &key, &value)?) {
                     return Ok(false);
                 }
             }
         }
+        Ok(true)
     }
 
-    /// Replaces the state and the history by a copy, in one batch. `lines` start after the position.
-    pub(crate) fn replace(
+    fn line_of(
         &self,
-        lines: &mut dyn Iterator<Item = io::Result<String>>,
-        position: Vec<u8>,
-    ) -> Result<Arc<State>, LedgerError> {
-        let unreadable = |why: String| Unreadable::new("copy of the state", why);
-        let read = |text: io::Result<String>| {
-            let text = text.map_err(|e| unreadable(e.to_string()))?;
-            serde_json::from_str::<Line>(&text).map_err(|e| unreadable(e.to_string()))
-        };
-        let mut inner = self.inner.lock();
-        let first = lines
-            .next()
-            .ok_or_else(|| unreadable("it is empty".to_owned()))?;
-        let Line::State {
-            version: VERSION,
-            revision,
-            applied,
-            oldest,
-            digest_key,
-        } = read(first)?
-        else {
-            return Err(unreadable("unsupported format version".to_owned()).into());
-        };
-        let meta = Meta {
-            revision,
-            applied,
-            oldest,
-            digest_key: self.codec.seal("meta/digest_key", &digest_key),
-            former_file: None,
-            ..inner.meta.clone()
-        };
-        let mut batch = Batch::new();
-        for prefix in layout::replicated() {
-            self.scan(prefix, &mut |key, _| {
-                batch.delete(key);
-                Ok(())
-            })?;
-        }
-        let mut state = State::new(self.digest_key(&meta)?);
-        // Without it, the copy is incomplete.
-        let (mut count, mut ended) = (1, false);
-        for text in lines {
-            match read(text)? {
-                Line::End { lines } => ended = lines == count,
-                Line::State { .. } => {
-                    return Err(unreadable("it has two beginnings".to_owned()).into());
-                }
-                Line::Resource {
-                    kind,
-                    spec,
-                    revision,
-                    created_at,
-                    updated_at,
-                    file,
-                } => {
-                    let kind = Kind::parse(&kind)
-                        .ok_or_else(|| unreadable(format!("unknown kind `{kind}`")))?;
-                    let spec = Spec::stored(kind, &Node::from_json(&spec)).map_err(|_| {
-                        unreadable(format!("a {kind} is not valid in this release"))
-                    })?;
-                    let key = spec.key();
-                    state.insert(spec, revision, created_at, updated_at);
-                    state.set_file(&key, file);
-                    if let Some(stored) = state.get(&key) {
-                        let mut record = self.codec.record(stored);
-                        // The source has its own line, which counts this record.
-                        Sources::new(&*self.store).take_out(&mut record);
-                        batch.put(layout::resource(&key), to_bytes(&record));
-                    }
-                }
-                Line::Rollout(rollout) => state.put_rollout(*rollout),
-                Line::Revision(revision) => {
-                    batch.put(layout::revision(revision.id), to_bytes(&revision));
-                }
-                Line::Change { number, mut record } => {
-                    convert_sensitive(&mut record, |place, text| Ok(self.codec.seal(place, text)))?;
-                    batch.put(
-                        [layout::CHANGES.as_bytes(), &number].concat(),
-                        to_bytes(&record),
-                    );
-                }
+        records: &dyn Records,
+        section: Section,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Line, LedgerError> {
+        let unreadable = |error| Unreadable::new("revision", error);
+        Ok(match section {
+            Section::Documents => Line::Document {
+                key: text(key),
+                record: text(value),
+            },
+            Section::Revisions => {
+                Line::Revision(serde_json::from_slice(value).map_err(unreadable)?)
+            }
+            Section::Changes => {
+                let mut record: Box<ChangeRecord> =
+                    serde_json::from_slice(value).map_err(unreadable)?;
+                convert_sensitive(&mut record, |place, text| self.codec.open(place, text))?;
+                let number = key[layout::CHANGES.len()..].to_vec();
+                Line::Change { number, record }
+            }
+            Section::Sources => {
+                let hash = text(&key[layout::SOURCES.len()..]);
+                let count = Pages::new(records, layout::source_records(&hash)).next_if(|_| true)?;
+                let count = count.map_or(Ok([0; 8]), |(_, count)| count.try_into());
+                let count = count.map_err(|_| {
+                    Unreadable::new("number of records with a source", "not 8 bytes")
+                })?;
                 Line::Source {
                     hash,
-                    text,
-                    records,
-                } => {
-                    batch.put(layout::source(&hash), text);
-                    batch.put(layout::source_records(&hash), records.to_be_bytes());
-                }
-                Line::Document { key, record } => {
-                    let document = layout::document_key(key.as_bytes())
-                        .ok_or_else(|| unreadable("invalid key of a document".to_owned()))?;
-                    if let Some(at) = StoredDocument::expiry(&document, &record)? {
-                        batch.put(at, "");
-                    }
-                    batch.put(key, record);
+                    text: text(value),
+                    records: u64::from_be_bytes(count),
                 }
             }
-            count += 1;
-        }
-        if !ended {
-            return Err(unreadable("it is incomplete".to_owned()).into());
-        }
-        state.set_revision(revision);
-        self.write_rollouts(&mut batch, &State::default(), &state);
-        batch.put(layout::META, to_bytes(&meta));
-        batch.put(layout::POSITION, position);
-        self.store.write(batch)?;
-        self.store.sync()?;
-        inner.meta = meta;
-        inner.validators.clear();
-        let state = Arc::new(state);
-        self.committed.store(state.clone());
-        Ok(state)
+        })
     }
 
     /// The position in the log of the cluster that belongs to the stored state.

@@ -1,5 +1,7 @@
 //! Three processes under load. Two clients on each node compete for one document, and one more sends traffic.
 
+mod catch_up;
+
 use super::history::{self, Call, Outcome};
 use super::namespaces::Namespace;
 use dgate_tests::client::DEADLINE;

@@ -1,11 +1,14 @@
 //! The messages of openraft to another node: entries, votes and snapshots.
 
+mod link;
+
 use super::{CallError, Peers, Recipient};
 use crate::cluster::host::{self, Task};
 use crate::cluster::types::{Ballot, Member, Place, Types};
 use crate::cluster::wire::{self, Appended, Election, SnapshotHead};
 use bytes::Bytes;
 use futures_util::future::join;
+use link::Link;
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -17,9 +20,7 @@ use std::time::Duration;
 
 /// The connection to one node, for openraft.
 pub(in crate::cluster) struct Peer {
-    peers: Peers,
-    id: u64,
-    to: Recipient,
+    link: Link,
     sending: Option<Sending>,
     /// Whether the log says that the node has lost entries.
     reported: bool,
@@ -41,12 +42,11 @@ impl Peer {
         request: AppendEntriesRequest<Types>,
         last: u64,
     ) -> Task<Result<Vec<Bytes>, CallError>> {
-        let (peers, to, vote) = (self.peers.clone(), self.to.clone(), request.vote);
+        let (link, vote) = (self.link.clone(), request.vote);
         let message = wire::append(&request);
-        let within = Duration::from_secs(2 + (message.len() as u64 + 500_000) / 1_000_000);
         host::task(async move {
-            let sent =
-                peers.with_heartbeats(&to, vote, peers.call_to(&to, "append", message, within));
+            let peers = &link.peers;
+            let sent = peers.with_heartbeats(&link.to, vote, link.append(message));
             let (answer, flushed) = join(sent, peers.flushed(last)).await;
             flushed.and(answer)
         })
@@ -54,19 +54,30 @@ impl Peer {
 
     /// The last entry that the node has acknowledged to this leader.
     fn acknowledged(&self, vote: Ballot) -> Option<u64> {
-        let known = self.peers.0.acknowledged.lock().get(&self.id).copied();
+        let known = self
+            .link
+            .peers
+            .0
+            .acknowledged
+            .lock()
+            .get(&self.link.id)
+            .copied();
         known
             .filter(|(leader, _)| *leader == vote)
             .map(|(_, index)| index)
     }
 
     fn acknowledge(&self, vote: Ballot, index: Option<u64>) {
+        if let Some(reached) = index {
+            self.link.hold(reached, index > self.acknowledged(vote));
+        }
         if let Some(index) = index.max(self.acknowledged(vote)) {
-            self.peers
+            self.link
+                .peers
                 .0
                 .acknowledged
                 .lock()
-                .insert(self.id, (vote, index));
+                .insert(self.link.id, (vote, index));
         }
     }
 
@@ -81,13 +92,15 @@ impl Peer {
             .map(|entry| Place::from(entry.log_id));
         let Some(last) = last else {
             let flushed = self
+                .link
                 .peers
                 .flushed(request.prev_log_id.map_or(0, |id| id.index));
             flushed.await.map_err(|error| unreachable(&error))?;
             let message = wire::append(&request);
-            let answer = self
-                .peers
-                .call_to(&self.to, "append", message, option.hard_ttl());
+            let answer =
+                self.link
+                    .peers
+                    .call_to(&self.link.to, "append", message, option.hard_ttl());
             let frames = answer.await.map_err(|error| unreachable(&error))?;
             return answered(wire::head(&frames));
         };
@@ -110,7 +123,7 @@ impl Peer {
         self.sending = None;
         let answer = answer.unwrap_or_else(|e| {
             Err(CallError::Lost(
-                self.to.address.clone(),
+                self.link.to.address.clone(),
                 io::Error::other(e),
             ))
         });
@@ -139,9 +152,7 @@ impl RaftNetworkFactory<Types> for Peers {
 
     async fn new_client(&mut self, id: u64, node: &Member) -> Peer {
         Peer {
-            peers: self.clone(),
-            id,
-            to: Recipient::member(id, node),
+            link: Link::new(self.clone(), id, Recipient::member(id, node)),
             reported: false,
             sending: None,
         }
@@ -171,7 +182,7 @@ impl RaftNetwork<Types> for Peer {
             AppendEntriesResponse::Conflict if before <= known => {
                 if !std::mem::replace(&mut self.reported, true) {
                     tracing::error!(
-                        node = self.id,
+                        node = self.link.id,
                         "a node runs with an older copy of its storage: remove it from the cluster"
                     );
                 }
@@ -195,8 +206,9 @@ impl RaftNetwork<Types> for Peer {
     ) -> Result<VoteResponse<u64>, Failure> {
         let message = wire::message(&Election::from(request));
         let answer = self
+            .link
             .peers
-            .call_to(&self.to, "vote", message, option.hard_ttl())
+            .call_to(&self.link.to, "vote", message, option.hard_ttl())
             .await;
         let frames = answer.map_err(|error| unreachable(&error))?;
         let answer: io::Result<Election> = wire::head(&frames);
@@ -212,18 +224,8 @@ impl RaftNetwork<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let (peers, to) = (&self.peers, &self.to);
-        let sent = async move {
-            // No file is written for a node that does not run.
-            peers.status(to, Duration::from_secs(2)).await?;
-            let body =
-                crate::cluster::snapshot::body(peers.0.machine.clone(), vote.into(), snapshot);
-            let body = body
-                .await
-                .map_err(|error| CallError::Unreachable(to.address.clone(), error))?;
-            peers.send(to, "snapshot", body, SNAPSHOT).await
-        };
-        let sent = self.peers.with_heartbeats(&self.to, vote, sent);
+        let sent = self.link.snapshot(vote.into(), snapshot.meta.last_log_id);
+        let sent = self.link.peers.with_heartbeats(&self.link.to, vote, sent);
         let answer = tokio::select! {
             biased;
             answer = sent => answer,
@@ -239,6 +241,3 @@ impl RaftNetwork<Types> for Peer {
         })
     }
 }
-
-/// The longest time for a snapshot.
-const SNAPSHOT: Duration = Duration::from_secs(600);

@@ -1,0 +1,196 @@
+//! Makes and installs snapshots.
+//!
+//! The store has the state, so a snapshot is only a position until another node needs the file. The file can be newer
+//! than that position, and the receiver uses the position in the file.
+//!
+//! An installation writes many batches. The store has the name of the file from before the first one until after the
+//! last one, so the next start finishes an installation that was interrupted.
+
+use super::{Machine, is_full};
+use crate::cluster::host;
+use crate::cluster::snapshot::{Lines, Receipt, Spool, check_room};
+use crate::cluster::types::{Position, SnapshotFile, Types};
+use crate::control::{Control, Rejection};
+use crate::store::{Batch, StoreError};
+use openraft::{LogId, Snapshot};
+use parking_lot::Mutex;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+/// The key with the name of the file that is being installed.
+const INSTALLING: &[u8] = b"raft/installing";
+
+pub(super) struct Snapshots {
+    folder: PathBuf,
+    /// The position of the last snapshot that openraft knows.
+    announced: Mutex<Option<Position>>,
+    /// The last file for other nodes, while they use it. Locked while a file is written.
+    written: Mutex<Weak<Spool>>,
+    receipt: Mutex<Receipt>,
+}
+
+impl Snapshots {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            announced: Mutex::default(),
+            written: Mutex::default(),
+            receipt: Mutex::default(),
+        }
+    }
+}
+
+/// Deletes the files of earlier runs, and finishes an interrupted installation.
+pub(super) fn recover(control: &Control, folder: &Path) -> io::Result<()> {
+    let store = control.ledger().storage().0;
+    let name = store.get(INSTALLING).map_err(io::Error::other)?;
+    let name = name.map(|name| String::from_utf8_lossy(&name).into_owned());
+    Spool::delete_all(folder, name.as_deref())?;
+    let Some(name) = name else {
+        return Ok(());
+    };
+    tracing::info!(file = name, "finishing the installation of a snapshot");
+    let finish = || -> io::Result<()> {
+        let file = Spool::open(control.ledger().clone(), folder, &name)?;
+        let position = position_in(&file)?.to_bytes();
+        let replaced = control.replace(&mut file.lines().skip(1), position);
+        replaced.map_err(io::Error::other)?;
+        let noted = store.write(installing(None)).and_then(|()| store.sync());
+        noted.map_err(io::Error::other)?;
+        file.keep(false);
+        Ok(())
+    };
+    finish().map_err(|error| {
+        io::Error::other(format!(
+            "cannot finish the installation of the snapshot {}: {error}; correct that and start again, or replace this \
+             node by one with an empty storage.path",
+            folder.join(&name).display()
+        ))
+    })
+}
+
+/// Notes which file is being installed.
+fn installing(file: Option<&Spool>) -> Batch {
+    let mut batch = Batch::new();
+    match file {
+        Some(file) => batch.put(INSTALLING, file.name()),
+        None => batch.delete(INSTALLING),
+    };
+    batch
+}
+
+/// The position of a snapshot, which is its first line.
+fn position_in(file: &Arc<Spool>) -> io::Result<Position> {
+    let first = file.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(serde_json::from_str(&first?)?)
+}
+
+impl Machine {
+    pub(in crate::cluster) fn new_file(&self) -> io::Result<Lines> {
+        Lines::create(self.0.control.ledger().clone(), &self.0.snapshots.folder)
+    }
+
+    /// How far this node is with the installation of snapshots.
+    pub(in crate::cluster) fn receipt(&self) -> Receipt {
+        *self.0.snapshots.receipt.lock()
+    }
+
+    /// Notes that a part of a snapshot was received or installed.
+    pub(in crate::cluster) fn step(&self) {
+        self.0.snapshots.receipt.lock().steps += 1;
+    }
+
+    /// Notes the current state as the last snapshot.
+    pub(super) fn announce(&self) -> Snapshot<Types> {
+        let mut announced = self.0.snapshots.announced.lock();
+        self.snapshot_at(announced.insert(self.position()))
+    }
+
+    pub(super) fn announced(&self) -> Option<Snapshot<Types>> {
+        let announced = self.0.snapshots.announced.lock();
+        announced.as_ref().map(|at| self.snapshot_at(at))
+    }
+
+    fn snapshot_at(&self, position: &Position) -> Snapshot<Types> {
+        Snapshot {
+            meta: position.meta(),
+            snapshot: Box::new(SnapshotFile::Unwritten(self.clone())),
+        }
+    }
+
+    /// Returns a file that contains the log at least up to `last`. Dropping the future stops the work.
+    pub(in crate::cluster) async fn file_with(
+        &self,
+        last: Option<LogId<u64>>,
+    ) -> io::Result<Arc<Spool>> {
+        let (this, caller) = (self.clone(), Arc::new(()));
+        let waiting = Arc::downgrade(&caller);
+        host::blocking(move || this.write_file(last, &|| waiting.strong_count() > 0)).await?
+    }
+
+    fn write_file(
+        &self,
+        last: Option<LogId<u64>>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> io::Result<Arc<Spool>> {
+        let mut written = self.0.snapshots.written.lock();
+        if let Some(file) = written.upgrade()
+            && position_in(&file)?.applied.map(LogId::<u64>::from) >= last
+        {
+            return Ok(file);
+        }
+        let (mut lines, mut result) = (self.new_file()?, Ok(()));
+        let copied = self.0.control.ledger().copy(&mut |line| {
+            result = match is_wanted() {
+                true => lines.write(line),
+                false => Err(io::ErrorKind::Interrupted.into()),
+            };
+            result.is_ok()
+        });
+        result.and(copied.map_err(io::Error::other))?;
+        let file = lines.finish()?;
+        *written = Arc::downgrade(&file);
+        Ok(file)
+    }
+
+    /// Replaces the state. While the disk is full, it waits. Blocks.
+    pub(super) fn install(&self, snapshot: SnapshotFile) -> io::Result<()> {
+        let file = match snapshot {
+            SnapshotFile::Received(file) => file,
+            SnapshotFile::Unwritten(source) => source.write_file(None, &|| true)?,
+        };
+        let position = position_in(&file)?;
+        let store = &**self.0.control.ledger().storage().0;
+        let note = |file: Option<&Spool>| {
+            let written = self.disk().write(store, &installing(file));
+            let synced = written.and_then(|()| store.sync());
+            synced.map_err(io::Error::other)
+        };
+        // After an error, this node takes no other snapshot until it restarts.
+        self.0.snapshots.receipt.lock().busy = true;
+        file.keep(true);
+        note(Some(&file))?;
+        self.replace(&file, &position).map_err(io::Error::other)?;
+        note(None)?;
+        file.keep(false);
+        *self.0.position.lock() = position;
+        self.announce();
+        self.0.snapshots.receipt.lock().busy = false;
+        Ok(())
+    }
+
+    fn replace(&self, file: &Arc<Spool>, position: &Position) -> Result<(), Rejection> {
+        let mut lacking = 0;
+        self.disk().retry(is_full, || {
+            // Each attempt reads the file from its start, so it waits for the space that the last one needed.
+            check_room(&self.0.snapshots.folder, lacking)?;
+            let mut lines = file.lines().skip(1).inspect(|_| self.step());
+            let replaced = self.0.control.replace(&mut lines, position.to_bytes());
+            if let Err(Rejection::Storage(StoreError::Full { needed, .. })) = &replaced {
+                lacking = *needed;
+            }
+            replaced
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! Messages that can take long: entries and snapshots. They time out when they stop making progress, however long they
+//! have taken. As long as they make progress, the log keeps the entries that the node needs next.
+
+use crate::cluster::host;
+use crate::cluster::peers::{CallError, Peers, Recipient};
+use crate::cluster::retention::Holds;
+use crate::cluster::snapshot::{self, BUSY, Receipt, Spool};
+use crate::cluster::types::Ballot;
+use crate::cluster::wire::{self, Body};
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use openraft::LogId;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A message of up to this many bytes has a fixed timeout.
+const SMALL: usize = 4 << 10;
+
+/// A larger message is given to the connection in parts of this size.
+const PART: usize = 64 << 10;
+
+/// Up to this many bytes can be in the buffers of a connection, where their progress is not visible.
+const BUFFERED: usize = 4 << 20;
+
+/// Those bytes are expected to travel at least this fast, in bytes per second.
+const SLOWEST: usize = 16 << 10;
+
+/// The shortest timeout.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A snapshot fails after this time without progress.
+const STALLED: Duration = Duration::from_secs(60);
+
+/// How long the log waits for a node that is catching up.
+const HOLD: Duration = Duration::from_secs(30);
+
+/// A node that lacks more entries than this is catching up.
+const CLOSE: u64 = 16;
+
+/// The shortest and the longest pause after a failed snapshot.
+const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(120)];
+
+/// The timeout of a message whose progress is watched.
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
+
+type Answer = Result<Vec<Bytes>, CallError>;
+
+/// The way to one node.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) peers: Peers,
+    pub(super) id: u64,
+    pub(super) to: Recipient,
+    past: Arc<Mutex<Past>>,
+}
+
+#[derive(Default)]
+struct Past {
+    /// How long the last large message with entries took.
+    took: Duration,
+    /// The first entry that the node has not acknowledged.
+    needed: Option<u64>,
+    /// The number of snapshots that have failed in a row.
+    failures: u32,
+}
+
+impl Link {
+    pub(super) fn new(peers: Peers, id: u64, to: Recipient) -> Self {
+        Self {
+            peers,
+            id,
+            to,
+            past: Arc::default(),
+        }
+    }
+
+    fn holds(&self) -> &Holds {
+        self.peers.0.machine.holds()
+    }
+
+    /// The timeout of a small message.
+    fn patience(&self) -> Duration {
+        PATIENCE.max(10 * self.peers.0.heartbeat)
+    }
+
+    /// Notes that the node has the log up to `reached`. A node that only answers heartbeats holds nothing.
+    pub(super) fn hold(&self, reached: u64, advanced: bool) {
+        let needed = reached + 1;
+        self.past.lock().needed = Some(needed);
+        let lacks = self.peers.0.machine.sizes().end().saturating_sub(needed);
+        if advanced || lacks == 0 {
+            let time = match lacks > CLOSE {
+                true => HOLD,
+                false => self.patience() * 3 / 2,
+            };
+            self.holds().renew(self.id, needed, time);
+        }
+    }
+
+    /// Sends a message until it is answered or `stalled` returns. `stalled` gets the number of parts that have left.
+    async fn send<F>(
+        &self,
+        name: &str,
+        body: Body,
+        stalled: impl FnOnce(Arc<AtomicU64>) -> F,
+    ) -> Answer
+    where
+        F: Future<Output = ()>,
+    {
+        let parts = Arc::new(AtomicU64::new(0));
+        let stalled = stalled(parts.clone());
+        let body = body.map_frame(move |frame| {
+            parts.fetch_add(1, Relaxed);
+            frame
+        });
+        tokio::select! {
+            biased;
+            answer = self.peers.send(&self.to, name, body.boxed_unsync(), UNLIMITED) => answer,
+            () = stalled => {
+                self.peers.disconnect(&self.to.address);
+                Err(CallError::Lost(self.to.address.clone(), io::ErrorKind::TimedOut.into()))
+            }
+        }
+    }
+
+    /// Sends a message with entries.
+    pub(super) async fn append(&self, message: Bytes) -> Answer {
+        let (size, shortest) = (message.len(), self.patience());
+        if size <= SMALL {
+            let call = self.peers.call_to(&self.to, "append", message, shortest);
+            return call.await;
+        }
+        // On a crowded line, even the question whether the node runs takes long.
+        let patience = (2 * self.past.lock().took).min(STALLED).max(shortest);
+        let parts = (0..size)
+            .step_by(PART)
+            .map(move |at| Ok::<_, io::Error>(Frame::data(message.slice(at..size.min(at + PART)))));
+        let body = StreamBody::new(stream::iter(parts)).boxed_unsync();
+        let started = Instant::now();
+        let stalled = |parts| self.append_stalls(parts, size, patience);
+        let answer = self.send("append", body, stalled).await;
+        self.past.lock().took = started.elapsed();
+        answer
+    }
+
+    /// Returns when no part leaves, and either the node is silent or the buffers should have been empty for a while.
+    async fn append_stalls(&self, parts: Arc<AtomicU64>, size: usize, patience: Duration) {
+        let allowed = patience + Duration::from_secs((size.min(BUFFERED) / SLOWEST) as u64);
+        let mut moved = Instant::now();
+        // The first parts only fill the buffers.
+        sleep(self.patience() / 2).await;
+        let mut before = parts.load(Relaxed);
+        loop {
+            sleep(self.patience() / 2).await;
+            let now = parts.load(Relaxed);
+            if std::mem::replace(&mut before, now) != now {
+                moved = Instant::now();
+            } else if moved.elapsed() >= allowed
+                || self.peers.status(&self.to, patience).await.is_err()
+            {
+                match parts.load(Relaxed) == now {
+                    true => return,
+                    false => continue,
+                }
+            }
+            if let Some(needed) = self.past.lock().needed {
+                self.holds().renew(self.id, needed, HOLD.max(2 * patience));
+            }
+        }
+    }
+
+    /// Sends the state with the log at least up to `last`.
+    pub(super) async fn snapshot(&self, vote: Ballot, last: Option<LogId<u64>>) -> Answer {
+        let needed = last.map_or(0, |id| id.index + 1);
+        let transfer = self.holds().during_transfer(self.id, needed);
+        // No file is written for a node that cannot take it.
+        if self
+            .receipt(self.patience())
+            .await?
+            .is_none_or(|at| at.busy)
+        {
+            return Err(CallError::Rejected(self.to.address.clone(), BUSY.into()));
+        }
+        let started = Instant::now();
+        let file = self.peers.0.machine.file_with(last).await;
+        let writing = started.elapsed();
+        let answer = match file {
+            Ok(file) => {
+                let answer = self.send_file(vote, &file).await;
+                // Deleting a large file takes a while.
+                let _ = host::blocking(move || drop(file)).await;
+                answer
+            }
+            Err(error) => Err(own_failure(error)),
+        };
+        match &answer {
+            Ok(_) => {
+                self.past.lock().failures = 0;
+                self.holds().renew(self.id, needed, HOLD);
+            }
+            Err(error) => {
+                drop(transfer);
+                tracing::warn!(node = self.id, %error, "cannot send a snapshot");
+                sleep(self.pause_after_failure(writing)).await;
+            }
+        }
+        answer
+    }
+
+    /// Each attempt writes a new file, which must not keep the leader busy.
+    fn pause_after_failure(&self, writing: Duration) -> Duration {
+        let ([shortest, longest], mut past) = (PAUSES, self.past.lock());
+        let pause = writing.max(shortest) * (1 << past.failures);
+        past.failures = (past.failures + 1).min(4);
+        pause.min(longest)
+    }
+
+    async fn send_file(&self, vote: Ballot, file: &Arc<Spool>) -> Answer {
+        let size = file.size().map_err(own_failure)?;
+        self.holds().set_snapshot(self.id, size);
+        let body = snapshot::body(vote, file).map_err(own_failure)?;
+        self.send("snapshot", body, |parts| self.snapshot_stalls(parts))
+            .await
+    }
+
+    /// Returns when no part has left for a long time, and the node has neither received nor installed anything.
+    async fn snapshot_stalls(&self, parts: Arc<AtomicU64>) {
+        let (mut moved, mut sent, mut steps) = (Instant::now(), 0, 0);
+        while moved.elapsed() < STALLED {
+            sleep(STALLED / 12).await;
+            let now = parts.load(Relaxed);
+            let moves = std::mem::replace(&mut sent, now) != now
+                || match self.receipt(STALLED / 4).await {
+                    Ok(Some(now)) => std::mem::replace(&mut steps, now.steps) != now.steps,
+                    // The node has its own timeout for the transfer.
+                    Ok(None) => true,
+                    Err(_) => false,
+                };
+            if moves {
+                moved = Instant::now();
+            }
+        }
+    }
+
+    /// Asks the node how far it is. `None` means that it is busy, and its release tells no more.
+    async fn receipt(&self, within: Duration) -> Result<Option<Receipt>, CallError> {
+        let call = self
+            .peers
+            .call_to(&self.to, "snapshot", Bytes::new(), within);
+        // A release without receipts takes the question for a snapshot that ends early.
+        let idle = || io::Error::from(io::ErrorKind::UnexpectedEof).to_string();
+        match call.await {
+            Ok(frames) => wire::head(&frames)
+                .map(Some)
+                .map_err(|error| CallError::Lost(self.to.address.clone(), error)),
+            Err(CallError::Rejected(_, why)) if why == BUSY => Ok(None),
+            Err(CallError::Rejected(_, why)) if why == idle() => Ok(Some(Receipt::default())),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn own_failure(error: io::Error) -> CallError {
+    CallError::Unreachable("the snapshot file of this node".to_owned(), error)
+}

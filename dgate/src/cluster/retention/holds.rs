@@ -1,0 +1,67 @@
+//! The entries that other nodes still need from this leader. A hold lasts only as long as its node makes progress.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The holds, by the id of their node.
+#[derive(Default)]
+pub(in crate::cluster) struct Holds(Mutex<BTreeMap<u64, Hold>>);
+
+struct Hold {
+    /// The first entry that the node needs.
+    needed: u64,
+    until: Instant,
+    /// The hold does not expire during this transfer of a snapshot.
+    transfer: Weak<()>,
+    /// The size of that snapshot in bytes.
+    snapshot: u64,
+}
+
+impl Hold {
+    fn new(needed: u64, transfer: Weak<()>) -> Self {
+        Self {
+            needed,
+            until: Instant::now(),
+            transfer,
+            snapshot: 0,
+        }
+    }
+}
+
+impl Holds {
+    /// Holds the entries from `needed` on, until the result is dropped.
+    pub(in crate::cluster) fn during_transfer(&self, node: u64, needed: u64) -> Arc<()> {
+        let transfer = Arc::new(());
+        let hold = Hold::new(needed, Arc::downgrade(&transfer));
+        self.0.lock().insert(node, hold);
+        transfer
+    }
+
+    /// Notes the size of the snapshot that a node gets.
+    pub(in crate::cluster) fn set_snapshot(&self, node: u64, bytes: u64) {
+        if let Some(hold) = self.0.lock().get_mut(&node) {
+            hold.snapshot = bytes;
+        }
+    }
+
+    /// Holds the entries that a node needs for some more time. It has those before `needed`.
+    pub(in crate::cluster) fn renew(&self, node: u64, needed: u64, time: Duration) {
+        let mut holds = self.0.lock();
+        let hold = holds
+            .entry(node)
+            .or_insert_with(|| Hold::new(needed, Weak::new()));
+        hold.needed = hold.needed.max(needed);
+        hold.until = Instant::now() + time;
+    }
+
+    /// The first entry that is held. `counts` gets the first entry of each hold and the size of its snapshot.
+    pub(super) fn first_needed(&self, counts: impl Fn(u64, u64) -> bool) -> Option<u64> {
+        let (mut holds, now) = (self.0.lock(), Instant::now());
+        holds.retain(|_, hold| hold.until > now || hold.transfer.strong_count() > 0);
+        let counted = holds.values().filter(|at| counts(at.needed, at.snapshot));
+        counted.map(|hold| hold.needed).min()
+    }
+}

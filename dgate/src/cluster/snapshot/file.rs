@@ -1,0 +1,190 @@
+//! The file of a snapshot in the storage directory. Each line is encrypted with the key of this node. The file is
+//! deleted with its last owner, however the transfer ends.
+
+use crate::cluster::random_id;
+use crate::ledger::Ledger;
+use crate::store::StoreError;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+/// For what the lines are encrypted.
+const SEALED_FOR: &str = "cluster/snapshot";
+
+/// The size of the buffers for reading and writing.
+const BUFFER: usize = 256 << 10;
+
+/// The free space is checked whenever this many bytes are written.
+const CHECK_EVERY: u64 = 1 << 20;
+
+/// A file leaves this much space to the store, which needs it to go on.
+const RESERVE: u64 = 16 << 20;
+
+/// A durable file is synced whenever this many bytes are written, so that no sync takes long.
+const SYNC_EVERY: u64 = 32 << 20;
+
+/// Fails with [`StoreError::Full`] if a folder has less free space.
+pub(in crate::cluster) fn check_room(folder: &Path, needed: u64) -> Result<(), StoreError> {
+    let path = folder.to_owned();
+    match rustix::fs::statvfs(folder).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
+        Ok(free) if free >= needed => Ok(()),
+        Ok(free) => Err(StoreError::Full { path, free, needed }),
+        Err(error) => Err(StoreError::Io {
+            path,
+            source: error.into(),
+        }),
+    }
+}
+
+/// An open snapshot file.
+pub(crate) struct Spool {
+    ledger: Arc<Ledger>,
+    folder: PathBuf,
+    name: String,
+    file: File,
+    kept: AtomicBool,
+}
+
+impl Spool {
+    /// Opens the file of an earlier run. It is [kept](Self::keep).
+    pub(in crate::cluster) fn open(
+        ledger: Arc<Ledger>,
+        folder: &Path,
+        name: &str,
+    ) -> io::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            ledger,
+            folder: folder.to_owned(),
+            name: name.to_owned(),
+            file: File::open(folder.join(name))?,
+            kept: AtomicBool::new(true),
+        }))
+    }
+
+    /// Deletes the files of earlier runs, except the one with this name.
+    pub(in crate::cluster) fn delete_all(folder: &Path, except: Option<&str>) -> io::Result<()> {
+        for entry in std::fs::read_dir(folder)? {
+            let path = entry?.path();
+            let own = path.file_stem().is_some_and(|name| name == "snapshot")
+                && path
+                    .extension()
+                    .is_none_or(|id| id.len() == random_id().len());
+            if own && except.is_none_or(|name| !path.ends_with(name)) {
+                std::fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::cluster) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The size in bytes.
+    pub(in crate::cluster) fn size(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    /// Sets whether the file outlives its last owner.
+    pub(in crate::cluster) fn keep(&self, kept: bool) {
+        self.kept.store(kept, Relaxed);
+    }
+
+    /// Reads the lines. The iterator is no owner: it fails when the file is gone.
+    pub(in crate::cluster) fn lines(
+        self: &Arc<Self>,
+    ) -> impl Iterator<Item = io::Result<String>> + Send + use<> {
+        let (ledger, spool) = (self.ledger.clone(), Arc::downgrade(self));
+        let lines = BufReader::with_capacity(BUFFER, Reader { spool, offset: 0 }).lines();
+        lines.map(move |line| {
+            let codec = ledger.storage().1;
+            codec.open(SEALED_FOR, &line?).map_err(io::Error::other)
+        })
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        if !*self.kept.get_mut() {
+            let _ = std::fs::remove_file(self.folder.join(&self.name));
+        }
+    }
+}
+
+struct Reader {
+    spool: Weak<Spool>,
+    offset: u64,
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let spool = self.spool.upgrade().ok_or(io::ErrorKind::NotFound)?;
+        let count = spool.file.read_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+/// The lines of a snapshot on their way to a new file.
+pub(in crate::cluster) struct Lines {
+    writer: BufWriter<File>,
+    spool: Spool,
+    written: u64,
+    durable: bool,
+    /// The space that must stay free, in bytes.
+    pub(in crate::cluster) reserve: u64,
+}
+
+impl Lines {
+    pub(in crate::cluster) fn create(ledger: Arc<Ledger>, folder: &Path) -> io::Result<Self> {
+        let name = format!("snapshot.{}", random_id());
+        let spool = Spool {
+            ledger,
+            folder: folder.to_owned(),
+            file: File::create_new(folder.join(&name))?,
+            name,
+            kept: AtomicBool::new(false),
+        };
+        Ok(Self {
+            writer: BufWriter::with_capacity(BUFFER, spool.file.try_clone()?),
+            spool,
+            written: 0,
+            durable: false,
+            reserve: RESERVE,
+        })
+    }
+
+    /// The finished file will survive a power failure.
+    pub(super) fn durable(mut self) -> Self {
+        self.durable = true;
+        self
+    }
+
+    pub(in crate::cluster) fn write(&mut self, line: &str) -> io::Result<()> {
+        let sealed = self.spool.ledger.storage().1.seal(SEALED_FOR, line);
+        let (before, size) = (self.written, sealed.len() as u64 + 1);
+        self.written += size;
+        let passes = |every: u64| before / every != (before + size) / every;
+        if passes(CHECK_EVERY) {
+            let needed = self.reserve.saturating_add(size);
+            check_room(&self.spool.folder, needed).map_err(io::Error::other)?;
+        }
+        if self.durable && passes(SYNC_EVERY) {
+            self.spool.file.sync_data()?;
+        }
+        self.writer.write_all(sealed.as_bytes())?;
+        self.writer.write_all(b"\n")
+    }
+
+    pub(in crate::cluster) fn finish(mut self) -> io::Result<Arc<Spool>> {
+        self.writer.flush()?;
+        if self.durable {
+            self.spool.file.sync_data()?;
+            File::open(&self.spool.folder)?.sync_all()?;
+        }
+        Ok(Arc::new(self.spool))
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads the lines of a copy, and rejects those that cannot be installed.
+
+use super::{Line, Section, VERSION};
+use crate::config::Node;
+use crate::ledger::{Ledger, LedgerError, StoredDocument, Unreadable, layout};
+use crate::resource::{Kind, Spec};
+use serde_json::Value as Json;
+
+pub(super) fn unreadable(why: impl ToString) -> Unreadable {
+    Unreadable::new("copy of the state", why)
+}
+
+/// Parses lines, and checks their order and their number.
+#[derive(Default)]
+pub(super) struct Reader {
+    count: u64,
+    last: Option<(Section, Vec<u8>)>,
+    /// Whether the last line was read.
+    pub(super) complete: bool,
+}
+
+impl Reader {
+    pub(super) fn read(&mut self, text: &str) -> Result<Line, Unreadable> {
+        let line: Line = serde_json::from_str(text).map_err(unreadable)?;
+        let in_order = match (&line, line.key()) {
+            _ if self.complete => false,
+            (Line::State { version, .. }, _) if *version != VERSION => {
+                return Err(unreadable("unsupported format version"));
+            }
+            (Line::State { .. }, _) => self.count == 0,
+            _ if self.count == 0 => false,
+            (Line::End { lines }, _) => {
+                self.complete = true;
+                *lines == self.count
+            }
+            (_, None) => true,
+            (_, key) => std::mem::replace(&mut self.last, key) < self.last,
+        };
+        self.count += 1;
+        match in_order {
+            true => Ok(line),
+            false => Err(unreadable("lines are missing or in the wrong order")),
+        }
+    }
+}
+
+/// The resource of a line.
+pub(super) fn spec_of(kind: &str, spec: &Json) -> Result<Spec, Unreadable> {
+    let kind = Kind::parse(kind).ok_or_else(|| unreadable(format!("unknown kind `{kind}`")))?;
+    Spec::stored(kind, &Node::from_json(spec))
+        .map_err(|_| unreadable(format!("a {kind} is not valid in this release")))
+}
+
+/// The key of the expiry record of a document.
+pub(super) fn expiry_of(key: &[u8], record: &[u8]) -> Result<Option<Vec<u8>>, LedgerError> {
+    let key = layout::document_key(key).ok_or_else(|| unreadable("invalid key of a document"))?;
+    StoredDocument::expiry(&key, &String::from_utf8_lossy(record))
+}
+
+impl Ledger {
+    /// Returns a function that checks a copy line by line, after the position. It returns true for the last line.
+    /// [`Self::replace`] accepts a copy that has passed.
+    pub(crate) fn check_copy() -> impl FnMut(&str) -> Result<bool, LedgerError> + Send + 'static {
+        let mut reader = Reader::default();
+        move |text: &str| {
+            match reader.read(text)? {
+                Line::State { digest_key, .. }
+                    if digest_key.len() != 64
+                        || !digest_key.bytes().all(|digit| digit.is_ascii_hexdigit()) =>
+                {
+                    return Err(unreadable("invalid digest key").into());
+                }
+                Line::Resource { kind, spec, .. } => drop(spec_of(&kind, &spec)?),
+                Line::Document { key, record } => {
+                    expiry_of(key.as_bytes(), record.as_bytes())?;
+                }
+                _ => {}
+            }
+            Ok(reader.complete)
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Reads many records with little memory. It reads pages, because nobody can write to the store during a scan.
+
+use crate::ledger::layout;
+use crate::store::{Store, StoreError};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The records that are read or written at once, in bytes.
+pub(super) const PAGE: usize = 1 << 20;
+
+/// A key and its value.
+pub(super) type Record = (Vec<u8>, Vec<u8>);
+
+/// Records in the order of their keys.
+pub(super) struct Page {
+    pub(super) records: VecDeque<Record>,
+    /// The key at which the next page starts.
+    pub(super) next: Option<Vec<u8>>,
+}
+
+/// A source of pages.
+pub(super) trait Records {
+    /// The first records in `from..end`.
+    fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError>;
+}
+
+impl Records for Arc<dyn Store> {
+    fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError> {
+        let (mut records, mut next, mut size) = (VecDeque::new(), None, 0);
+        self.scan(from, Some(end), &mut |key, value| {
+            size += key.len() + value.len();
+            records.push_back((key.to_vec(), value.to_vec()));
+            next = (size >= PAGE).then(|| [key, b"\0"].concat());
+            next.is_none()
+        })?;
+        Ok(Page { records, next })
+    }
+}
+
+/// All records with a prefix.
+pub(super) struct Pages<'a> {
+    source: &'a dyn Records,
+    page: Page,
+    end: Vec<u8>,
+}
+
+impl<'a> Pages<'a> {
+    pub(super) fn new(source: &'a dyn Records, prefix: Vec<u8>) -> Self {
+        Self {
+            source,
+            end: layout::end_of(&prefix),
+            page: Page {
+                records: VecDeque::new(),
+                next: Some(prefix),
+            },
+        }
+    }
+
+    /// Takes the next record, if `wanted` accepts its key.
+    pub(super) fn next_if(
+        &mut self,
+        wanted: impl FnOnce(&[u8]) -> bool,
+    ) -> Result<Option<Record>, StoreError> {
+        while self.page.records.is_empty()
+            && let Some(from) = &self.page.next
+        {
+            self.page = self.source.page(from, &self.end)?;
+        }
+        Ok(match self.page.records.front() {
+            Some((key, _)) if wanted(key) => self.page.records.pop_front(),
+            _ => None,
+        })
+    }
+}

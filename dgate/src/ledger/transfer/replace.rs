@@ -1,0 +1,240 @@
+//! Replaces the state by a copy, with little memory.
+//!
+//! Documents and the history are merged into the store in small batches: both sides are in the order of their keys, so
+//! each record is kept, overwritten or deleted when its turn comes. A document that is in both states is never missing.
+//! The last batch has the configuration, the counters and the position. Until then, the old configuration is intact.
+
+use super::check::{Reader, expiry_of, spec_of, unreadable};
+use super::pages::{PAGE, Pages, Record};
+use super::{Line, Section, convert_sensitive};
+use crate::ledger::record::Meta;
+use crate::ledger::sources::Sources;
+use crate::ledger::{Ledger, LedgerError, layout, to_bytes};
+use crate::resource::State;
+use crate::store::{Batch, Store};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+/// The store is synced after this many batches, because sled reuses space only then.
+const SYNC_EVERY: u64 = 8;
+
+impl Ledger {
+    /// Replaces the state and the history by a copy. `lines` start after the position.
+    ///
+    /// # Errors
+    /// The store may then have documents and revisions of both states. The caller must repeat the call before it applies
+    /// anything, also after a crash.
+    pub(crate) fn replace(
+        &self,
+        lines: &mut dyn Iterator<Item = io::Result<String>>,
+        position: Vec<u8>,
+    ) -> Result<Arc<State>, LedgerError> {
+        let mut inner = self.inner.lock();
+        let mut reader = Reader::default();
+        let mut lines = lines.map(|text| reader.read(&text.map_err(unreadable)?));
+        let Some(Line::State {
+            revision,
+            applied,
+            oldest,
+            digest_key,
+            ..
+        }) = lines.next().transpose()?
+        else {
+            return Err(unreadable("it is empty").into());
+        };
+        let meta = Meta {
+            revision,
+            applied,
+            oldest,
+            digest_key: self.codec.seal("meta/digest_key", &digest_key),
+            former_file: None,
+            ..inner.meta.clone()
+        };
+        let mut state = State::new(self.digest_key(&meta)?);
+        let mut merge = Merge::new(&self.store);
+        for prefix in layout::replicated() {
+            if !Merge::covers(prefix) {
+                self.scan(prefix, &mut |key, _| {
+                    merge.last.delete(key);
+                    Ok(())
+                })?;
+            }
+        }
+        for line in lines {
+            self.install(line?, &mut state, &mut merge)?;
+        }
+        if !reader.complete {
+            return Err(unreadable("it is incomplete").into());
+        }
+        let mut batch = merge.finish()?;
+        state.set_revision(revision);
+        self.write_rollouts(&mut batch, &State::default(), &state);
+        batch.put(layout::META, to_bytes(&meta));
+        batch.put(layout::POSITION, position);
+        self.store.write(batch)?;
+        self.store.sync()?;
+        inner.meta = meta;
+        inner.validators.clear();
+        let state = Arc::new(state);
+        self.committed.store(state.clone());
+        Ok(state)
+    }
+
+    fn install(
+        &self,
+        line: Line,
+        state: &mut State,
+        merge: &mut Merge<'_>,
+    ) -> Result<(), LedgerError> {
+        let key = line.key();
+        let value = match line {
+            Line::State { .. } | Line::End { .. } => None,
+            Line::Resource {
+                kind,
+                spec,
+                revision,
+                created_at,
+                updated_at,
+                file,
+            } => {
+                let spec = spec_of(&kind, &spec)?;
+                let key = spec.key();
+                state.insert(spec, revision, created_at, updated_at);
+                state.set_file(&key, file);
+                if let Some(stored) = state.get(&key) {
+                    let mut record = self.codec.record(stored);
+                    // The source has its own line, which counts this record.
+                    Sources::new(&*self.store).take_out(&mut record);
+                    merge.last.put(layout::resource(&key), to_bytes(&record));
+                }
+                None
+            }
+            Line::Rollout(rollout) => {
+                state.put_rollout(*rollout);
+                None
+            }
+            Line::Document { record, .. } => Some(record.into_bytes()),
+            Line::Revision(revision) => Some(to_bytes(&revision)),
+            Line::Change { mut record, .. } => {
+                convert_sensitive(&mut record, |place, text| Ok(self.codec.seal(place, text)))?;
+                Some(to_bytes(&record))
+            }
+            Line::Source {
+                hash,
+                text,
+                records,
+            } => {
+                let count = layout::source_records(&hash);
+                merge.last.put(count, records.to_be_bytes());
+                Some(text.into_bytes())
+            }
+        };
+        match key.zip(value) {
+            Some(((section, key), value)) => merge.put(section, key, value),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Makes the sections of the store equal to the records that it gets.
+struct Merge<'a> {
+    store: &'a dyn Store,
+    /// The stored records whose turn has not come.
+    old: VecDeque<(Section, Pages<'a>)>,
+    batch: Batch,
+    /// The bytes that `batch` deletes.
+    deleted: usize,
+    batches: u64,
+    /// The writes that must wait for the new configuration.
+    last: Batch,
+}
+
+impl<'a> Merge<'a> {
+    fn new(store: &'a Arc<dyn Store>) -> Self {
+        let pages = |section: Section| (section, Pages::new(store, section.prefix()));
+        Self {
+            store: &**store,
+            old: Section::ALL.map(pages).into(),
+            batch: Batch::new(),
+            deleted: 0,
+            batches: 0,
+            last: Batch::new(),
+        }
+    }
+
+    /// Whether the records with this prefix are merged. Expiries follow their documents.
+    fn covers(prefix: &[u8]) -> bool {
+        let mut sections = Section::ALL.into_iter();
+        prefix == layout::expiries_until(0).0 || sections.any(|section| section.prefix() == prefix)
+    }
+
+    fn put(&mut self, section: Section, key: Vec<u8>, value: Vec<u8>) -> Result<(), LedgerError> {
+        self.delete_before(Some((section, &key)))?;
+        let old = match self.old.front_mut() {
+            Some((_, pages)) => pages.next_if(|old| old == key)?,
+            None => None,
+        };
+        match old {
+            Some((_, old)) if old == value => return Ok(()),
+            Some(old) => self.delete_expiry(section, &old)?,
+            None => {}
+        }
+        if section == Section::Documents
+            && let Some(expiry) = expiry_of(&key, &value)?
+        {
+            self.batch.put(expiry, "");
+        }
+        self.batch.put(key, value);
+        self.write_if_full()
+    }
+
+    /// Deletes the stored records before a key, or all that are left.
+    fn delete_before(&mut self, end: Option<(Section, &[u8])>) -> Result<(), LedgerError> {
+        while let Some((section, pages)) = self.old.front_mut() {
+            let section = *section;
+            match pages.next_if(|old| end.is_none_or(|end| (section, old) < end))? {
+                // The old configuration may need it.
+                Some((key, _)) if section == Section::Sources => {
+                    self.last.delete(key);
+                }
+                Some(old) => {
+                    self.delete_expiry(section, &old)?;
+                    self.deleted += old.1.len();
+                    self.batch.delete(old.0);
+                    self.write_if_full()?;
+                }
+                None if end.is_some_and(|(last, _)| last == section) => break,
+                None => drop(self.old.pop_front()),
+            }
+        }
+        Ok(())
+    }
+
+    fn delete_expiry(&mut self, section: Section, old: &Record) -> Result<(), LedgerError> {
+        if section == Section::Documents
+            && let Some(expiry) = expiry_of(&old.0, &old.1)?
+        {
+            self.batch.delete(expiry);
+        }
+        Ok(())
+    }
+
+    fn write_if_full(&mut self) -> Result<(), LedgerError> {
+        if self.batch.bytes() + self.deleted >= PAGE {
+            self.store.write(std::mem::take(&mut self.batch))?;
+            (self.deleted, self.batches) = (0, self.batches + 1);
+            if self.batches.is_multiple_of(SYNC_EVERY) {
+                self.store.sync()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the rest, and returns the last batch.
+    fn finish(mut self) -> Result<Batch, LedgerError> {
+        self.delete_before(None)?;
+        self.store.write(self.batch)?;
+        Ok(self.last)
+    }
+}

@@ -1,0 +1,160 @@
+//! A node catches up over a line that is slow, stands still or breaks, while writes go on.
+
+use crate::cluster::{ask, change, free_address, members, node};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::Process;
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+const KB: usize = 1 << 10;
+
+/// The way to a node. Its limits apply to each connection, so that short ones always get through.
+#[derive(Default)]
+struct Line {
+    /// A connection stands still after this many bytes.
+    open_for: AtomicUsize,
+    /// The pause after each 4 KiB, in milliseconds.
+    pause: AtomicUsize,
+    /// The bytes that have passed on all connections.
+    passed: AtomicUsize,
+}
+
+impl Line {
+    /// Returns the line and its address. It ends with the runtime.
+    async fn to(node: String, open_for: usize) -> (Arc<Self>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (line, address) = (Arc::<Self>::default(), listener.local_addr().unwrap());
+        line.open_for.store(open_for, Relaxed);
+        let shared = line.clone();
+        tokio::spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                tokio::spawn(shared.clone().carry(near, node.clone()));
+            }
+        });
+        (line, address.to_string())
+    }
+
+    async fn carry(self: Arc<Self>, mut near: TcpStream, node: String) -> std::io::Result<()> {
+        let mut far = TcpStream::connect(node).await?;
+        near.set_nodelay(true).and(far.set_nodelay(true))?;
+        let ((mut requests, mut back), (mut answers, mut on)) = (near.split(), far.split());
+        let inward = async {
+            let (mut part, mut passed) = ([0; 4 * KB], 0);
+            while let count @ 1.. = requests.read(&mut part).await? {
+                passed += count;
+                while passed > self.open_for.load(Relaxed) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                if let pause @ 1.. = self.pause.load(Relaxed) * count / part.len() {
+                    tokio::time::sleep(Duration::from_millis(pause as u64)).await;
+                }
+                self.passed.fetch_add(count, Relaxed);
+                on.write_all(&part[..count]).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            ended = inward => ended,
+            ended = tokio::io::copy(&mut answers, &mut back) => ended.map(drop),
+        }
+    }
+}
+
+async fn write(leader: &Process, id: &str, bytes: usize) {
+    let path = format!("document/default/c/{id}");
+    change(leader, &path, json!({"data": "x".repeat(bytes)})).await;
+}
+
+async fn wait_for(node: &Process, id: &str) {
+    let path = format!("document/default/c/{id}");
+    poll_until(3 * DEADLINE, &path, async || {
+        ask(node, "GET", &path, None).await.status == 200
+    })
+    .await;
+}
+
+fn snapshots(node: &Process) -> usize {
+    let files = std::fs::read_dir(node.place().path().join("data")).unwrap();
+    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.starts_with("snapshot")).count()
+}
+
+async fn log_size(node: &Process) -> usize {
+    let metrics = call(node.admin_addr(), "GET", "/metrics", &[], None).await;
+    let text = metrics.text();
+    let mut lines = text.lines();
+    let size = lines.find_map(|line| line.strip_prefix("dgate_cluster_log_size_bytes "));
+    size.map_or(usize::MAX, |size| size.parse().unwrap())
+}
+
+/// A leader with 2 MiB of documents and a log of 256 KiB, and a learner whose snapshot stands still halfway.
+async fn halfway() -> (Process, Process, Arc<Line>) {
+    let settings = json!({"bootstrap": true, "max_log": "256KiB"});
+    let leader = node(1, &free_address(), settings);
+    change(&leader, "collection/default/c", json!({})).await;
+    for id in 0..8 {
+        write(&leader, &format!("old-{id}"), 256 * KB).await;
+    }
+    let own = free_address();
+    let (line, address) = Line::to(own.clone(), 1024 * KB).await;
+    let learner = node(2, &own, json!({"advertise": address}));
+    members(&leader, "add", json!({"id": 2, "address": address})).await;
+    poll_until(DEADLINE, "the transfer", async || snapshots(&learner) == 1).await;
+    (leader, learner, line)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_snapshot_is_enough_while_writes_go_on() {
+    let (leader, learner, line) = halfway().await;
+    for id in 0..10 {
+        write(&leader, &format!("new-{id}"), 64 * KB).await;
+    }
+    poll_until(DEADLINE, "a longer log", async || {
+        log_size(&leader).await > 640 * KB
+    })
+    .await;
+    line.open_for.store(usize::MAX, Relaxed);
+    wait_for(&learner, "new-9").await;
+    let passed = line.passed.load(Relaxed);
+    assert!(passed < 4096 * KB, "{passed} bytes");
+    poll_until(DEADLINE, "a short log and no files", async || {
+        log_size(&leader).await <= 256 * KB && snapshots(&leader) + snapshots(&learner) == 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_dies_during_its_snapshot_holds_neither_the_log_nor_a_file() {
+    let (leader, learner, line) = halfway().await;
+    let place = learner.kill();
+    line.open_for.store(usize::MAX, Relaxed);
+    for id in 0..10 {
+        write(&leader, &format!("new-{id}"), 64 * KB).await;
+    }
+    poll_until(DEADLINE, "a short log and no file", async || {
+        log_size(&leader).await <= 256 * KB && snapshots(&leader) == 0
+    })
+    .await;
+    let learner = place.serve(&[]);
+    wait_for(&learner, "new-9").await;
+    poll_until(DEADLINE, "no file", async || snapshots(&learner) == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_change_gets_through_a_slow_line() {
+    let (leader, learner, line) = halfway().await;
+    line.open_for.store(usize::MAX, Relaxed);
+    wait_for(&learner, "old-7").await;
+    // The change takes four seconds, twice the timeout of a small message.
+    line.pause.store(160, Relaxed);
+    let before = line.passed.load(Relaxed);
+    write(&leader, "large", 100 * KB).await;
+    wait_for(&learner, "large").await;
+    let passed = line.passed.load(Relaxed) - before;
+    assert!(passed < 190 * KB, "{passed} bytes");
+}
