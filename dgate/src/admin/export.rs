@@ -1,26 +1,23 @@
-//! Exports the whole state: as a bundle without sensitive fields, for everybody with read access (`export`), and as an
-//! encrypted backup with them, for everybody with write access (`backup`).
+//! Exports the whole state as a bundle without sensitive fields, for everybody with read access. [`Contents`] reads the
+//! documents in pages, also for a [backup](super::backup), so that a large response needs little memory.
 
 use super::Shared;
 use super::problem::Refusal;
-use super::resources::{Answer, MAX_LIMIT, Query, body, off_the_runtime};
-use crate::config::{to_yaml, typed_at};
-use crate::control::{Control, DocumentQuery, LedgerError};
-use crate::resource::{Key, Kind, Spec};
-use crate::store::seal::seal_with_passphrase;
-use axum::body::Bytes;
+use super::resources::{Answer, MAX_LIMIT, Query, off_the_runtime};
+use crate::config::to_yaml;
+use crate::control::{Control, DocumentQuery, LedgerError, PAGE_BYTES, StoredDocument};
+use crate::resource::{self, Document, Key, Kind, Spec};
+use axum::body::Body;
 use axum::extract::State;
-use axum::extract::rejection::BytesRejection;
-use axum::response::{IntoResponse, Response};
-use http::{HeaderMap, HeaderValue, StatusCode, header};
-use schemars::JsonSchema;
+use axum::response::IntoResponse;
+use dgate_core::BoxError;
+use futures_util::stream;
+use http::header;
 use serde::Deserialize;
-use serde_json::{Map, Value};
-use tokio::sync::Semaphore;
-use zeroize::Zeroizing;
-
-/// Allows one backup at a time, because each keeps the whole state in memory, and 64 MiB for the key derivation.
-static TURN: Semaphore = Semaphore::const_new(1);
+use serde_json::{Map, Value, json};
+use std::collections::VecDeque;
+use std::iter::once;
+use std::sync::Arc;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,128 +45,188 @@ pub(super) async fn export(
 ) -> Answer {
     let control = shared.gateway.control().clone();
     let format = query.format;
-    let read = move || -> Result<String, Refusal> {
+    let read = move || -> Result<Body, Refusal> {
         if let Some(name) = &query.namespace
             && control.state().get(&Key::namespace(name)).is_none()
         {
             let detail = format!("namespace `{name}` does not exist");
             return Err(Refusal::not_found(detail));
         }
-        let bundle = whole(&control, query.namespace.as_deref(), Spec::to_json)?;
-        Ok(match format {
-            ExportFormat::Json => bundle.to_string(),
-            ExportFormat::Yaml => to_yaml(&bundle),
+        let mut contents = Contents::new(control, query.namespace, Spec::to_json);
+        let small = contents.fits_in(PAGE_BYTES)?;
+        Ok(match (format, small) {
+            (ExportFormat::Json, true) => contents.bundle()?.to_string().into(),
+            (ExportFormat::Yaml, true) => to_yaml(&contents.bundle()?).into(),
+            (ExportFormat::Json, false) => streamed(contents.json()),
+            (ExportFormat::Yaml, false) => streamed(contents.yaml()),
         })
     };
-    let text = off_the_runtime(read).await?;
+    let body = off_the_runtime(read).await?;
     let media = match format {
         ExportFormat::Json => "application/json",
         // RFC 9512.
         ExportFormat::Yaml => "application/yaml",
     };
-    Ok(([(header::CONTENT_TYPE, media)], text).into_response())
+    Ok(([(header::CONTENT_TYPE, media)], body).into_response())
 }
 
-/// The body of a backup.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Backup {
-    /// What opens the backup again, of 12 characters or more.
-    #[schemars(length(min = 12, max = 1024), extend("writeOnly" = true))]
-    passphrase: String,
+/// A body that computes each piece on a blocking thread, when the client has taken the previous one. An error aborts
+/// the response, so the client notices that it is incomplete.
+pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static>(
+    pieces: impl Iterator<Item = Result<T, LedgerError>> + Send + 'static,
+) -> Body {
+    Body::from_stream(stream::try_unfold(pieces, |mut pieces| async move {
+        let (piece, pieces) = tokio::task::spawn_blocking(move || (pieces.next(), pieces)).await?;
+        let piece = piece
+            .transpose()
+            .inspect_err(|error| tracing::error!(%error, "an export or a backup was aborted"))?;
+        Ok::<_, BoxError>(piece.map(|piece| (Into::<Vec<u8>>::into(piece), pieces)))
+    }))
 }
 
-/// `POST /api/v1/backup`
-///
-/// This is a write, although it changes nothing. It therefore needs write access, is rejected with `watch_only`, is in
-/// the audit log, and is not cached. A user with write access could also read every secret through a module.
-pub(super) async fn backup(
-    State(shared): State<Shared>,
-    headers: HeaderMap,
-    bytes: Result<Bytes, BytesRejection>,
-) -> Answer {
-    let wish: Backup = typed_at(&body(&headers, bytes)?, "").map_err(Refusal::invalid)?;
-    let passphrase = Zeroizing::new(wish.passphrase);
-    let Ok(turn) = TURN.try_acquire() else {
-        return Ok(busy());
-    };
-    let control = shared.gateway.control().clone();
-    let seal = move || -> Result<String, Refusal> {
-        // The backup continues if the client disconnects, so it keeps the permit.
-        let _turn = turn;
-        let bundle = whole(&control, None, Spec::to_json_with_sensitive)?;
-        let plain = Zeroizing::new(bundle.to_string());
-        drop(bundle);
-        let mut sealed = seal_with_passphrase(passphrase.as_bytes(), plain.as_bytes());
-        sealed.push('\n');
-        Ok(sealed)
-    };
-    let text = off_the_runtime(seal).await?;
-    let head = [
-        (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
-    Ok((head, text).into_response())
+/// All resources and documents, or those of one namespace. As an iterator, it returns the documents in pages that are
+/// not empty.
+pub(super) struct Contents {
+    /// The bundle without documents.
+    pub(super) resources: Value,
+    control: Arc<Control>,
+    state: Arc<resource::State>,
+    namespace: Option<String>,
+    /// The pages that were read in advance.
+    read: VecDeque<Vec<StoredDocument>>,
+    after: Option<Key>,
+    ended: bool,
 }
 
-fn busy() -> Response {
-    let detail = "another backup is in progress";
-    let refusal = Refusal::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "backup_in_progress",
-        detail,
-    );
-    let mut response = refusal.into_response();
-    let soon = HeaderValue::from_static("5");
-    response.headers_mut().insert(header::RETRY_AFTER, soon);
-    response
-}
-
-/// Creates a bundle of all resources and documents, or those of one namespace.
-fn whole(
-    control: &Control,
-    namespace: Option<&str>,
-    written: fn(&Spec) -> Value,
-) -> Result<Value, LedgerError> {
-    let state = control.state();
-    let mut bundle = Map::new();
-    for (key, stored) in state.all() {
-        if namespace.is_none_or(|n| key.namespace == *n) {
-            push(&mut bundle, key.kind, written(&stored.spec));
-        }
-    }
-    let mut query = DocumentQuery {
-        namespace,
-        limit: MAX_LIMIT,
-        ..DocumentQuery::default()
-    };
-    loop {
-        let page = control.ledger().documents(&query)?;
-        for stored in &page.items {
-            let document = stored.document();
-            let collection = Key::new(
-                Kind::Collection,
-                &*document.namespace,
-                &*document.collection,
-            );
-            // Skips documents whose collection was created after the state was read.
-            if state.get(&collection).is_some() {
-                let spec = Spec::Document(Box::new(document));
-                push(&mut bundle, Kind::Document, written(&spec));
+impl Contents {
+    pub(super) fn new(
+        control: Arc<Control>,
+        namespace: Option<String>,
+        written: fn(&Spec) -> Value,
+    ) -> Self {
+        let state = control.state();
+        let mut bundle = Map::new();
+        for (key, stored) in state.all() {
+            if namespace.as_ref().is_none_or(|n| key.namespace == *n)
+                && let Value::Array(items) = bundle.entry(key.kind.plural()).or_insert(json!([]))
+            {
+                items.push(written(&stored.spec));
             }
         }
-        match page.next {
-            Some(last) => query.after = Some(last),
-            None => return Ok(bundle.into()),
+        Self {
+            resources: bundle.into(),
+            control,
+            state,
+            namespace,
+            read: VecDeque::new(),
+            after: None,
+            ended: false,
+        }
+    }
+
+    /// Reads ahead to find out whether the documents have at most this size as JSON.
+    pub(super) fn fits_in(&mut self, limit: usize) -> Result<bool, LedgerError> {
+        let mut size = 0;
+        while size <= limit
+            && let Some(page) = self.page()?
+        {
+            size += page.iter().map(|d| json_of(d).len()).sum::<usize>();
+            self.read.push_back(page);
+        }
+        Ok(size <= limit)
+    }
+
+    fn page(&mut self) -> Result<Option<Vec<StoredDocument>>, LedgerError> {
+        while !self.ended {
+            let mut page = self.control.ledger().documents(&DocumentQuery {
+                namespace: self.namespace.as_deref(),
+                after: self.after.clone(),
+                limit: MAX_LIMIT,
+                ..DocumentQuery::default()
+            })?;
+            (self.ended, self.after) = (page.next.is_none(), page.next);
+            // Skips documents whose collection was created after the state was read.
+            page.items.retain(|StoredDocument { key, .. }| {
+                let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
+                self.state.get(&collection).is_some()
+            });
+            if !page.items.is_empty() {
+                return Ok(Some(page.items));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The whole bundle.
+    fn bundle(mut self) -> Result<Value, LedgerError> {
+        let (mut bundle, mut documents) = (self.resources.take(), Vec::new());
+        for page in self {
+            documents.extend(page?.iter().map(tree_of));
+        }
+        if !documents.is_empty() {
+            bundle[Kind::Document.plural()] = documents.into();
+        }
+        Ok(bundle)
+    }
+
+    /// The bundle as JSON, in pieces.
+    pub(super) fn json(mut self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
+        let mut head = self.resources.take().to_string();
+        let mut pages = self.peekable();
+        let any = pages.peek().is_some();
+        if any {
+            // Documents have a collection, so the object is not empty.
+            head.pop();
+            head += r#","documents":["#;
+        }
+        let pages = pages.enumerate().map(|(at, page)| {
+            let items: Vec<_> = page?.iter().map(json_of).collect();
+            Ok(if at == 0 { "" } else { "," }.to_owned() + &items.join(","))
+        });
+        once(Ok(head))
+            .chain(pages)
+            .chain(any.then(|| Ok("]}".to_owned())))
+    }
+
+    /// The bundle as YAML, in pieces. There must be documents.
+    fn yaml(self) -> impl Iterator<Item = Result<String, LedgerError>> + Send {
+        const LIST: &str = "documents:\n";
+        let head = to_yaml(&self.resources) + LIST;
+        once(Ok(head)).chain(self.map(|page| {
+            let items = page?.into_iter().map(|document| {
+                let text = to_yaml(&json!({"documents": [tree_of(&document)]}));
+                text.strip_prefix(LIST).unwrap_or(&text).to_owned()
+            });
+            Ok(items.collect())
+        }))
+    }
+}
+
+impl Iterator for Contents {
+    type Item = Result<Vec<StoredDocument>, LedgerError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.read.pop_front() {
+            Some(page) => Some(Ok(page)),
+            None => self.page().transpose(),
         }
     }
 }
 
-fn push(bundle: &mut Map<String, Value>, kind: Kind, item: Value) {
-    let list = bundle
-        .entry(kind.plural())
-        .or_insert(Value::Array(Vec::new()));
-    if let Value::Array(items) = list {
-        items.push(item);
+fn tree_of(stored: &StoredDocument) -> Value {
+    Spec::Document(Box::new(stored.document())).to_json()
+}
+
+/// A document as an item of a bundle, in one line. Its data is not parsed, because a tree is many times larger.
+pub(super) fn json_of(stored: &StoredDocument) -> String {
+    let (collection, id) = stored.key.place();
+    let mut document = Document::new(&*stored.key.namespace, collection, id, Value::Null);
+    document.expires_at = stored.expires_at;
+    let mut fields = Spec::Document(Box::new(document)).to_json();
+    if let Some(fields) = fields.as_object_mut() {
+        fields.remove("data");
     }
+    let mut text = fields.to_string();
+    text.pop();
+    format!(r#"{text},"data":{}}}"#, stored.data)
 }

@@ -4,6 +4,7 @@
 mod access;
 mod audit;
 mod auth;
+mod backup;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod credentials;
@@ -382,7 +383,7 @@ fn router(shared: Shared) -> Router {
     let api = api
         .route("/apply", post(resources::apply))
         .route("/export", get(export::export))
-        .route("/backup", post(export::backup))
+        .route("/backup", post(backup::backup))
         .route("/rollback", post(revisions::rollback))
         .route("/rollout", get(rollouts::list).post(rollouts::start))
         .route("/rollout/{id}", get(rollouts::one))

@@ -1,5 +1,7 @@
 //! Tests of `export --with-secrets`, restoring a backup with `apply`, exports, and `storage rotate-key`.
 
+mod large;
+
 use super::*;
 use dgate_tests::gateway::call;
 use dgate_tests::process::PATIENCE;
@@ -212,7 +214,7 @@ async fn read_only_clients_get_no_backup() {
 }
 
 #[tokio::test]
-async fn reports_backups_above_max_body() {
+async fn reports_documents_above_max_body() {
     let from = Process::start(json!({"admin": {"max_body": "16MiB"}}));
     apply(
         &from,
@@ -224,11 +226,11 @@ async fn reports_backups_above_max_body() {
     let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
     does(&place, &["export", "--with-secrets", "b.dgate"]);
     let sealed = fs::read_to_string(place.path().join("b.dgate")).unwrap();
-    let to = Process::start(json!({"admin": {"max_body": "2MiB"}}));
+    let to = Process::start(json!({"admin": {"max_body": "512KiB"}}));
     let other = client(&to)
         .variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE)
         .file("b.dgate", &sealed);
-    let says = ["more than admin.max_body: 2097152", "DGATE_ADMIN__MAX_BODY"];
+    let says = ["more than admin.max_body: 524288", "DGATE_ADMIN__MAX_BODY"];
     fails(&other, &["apply", "-f", "b.dgate"], 1, &says);
 }
 

@@ -17,6 +17,7 @@ use super::changes;
 use super::failure::Failure;
 use super::http::Api;
 use super::output::{Form, Paint, note};
+use super::parts;
 use super::rollout;
 use super::target::{Target, encoded};
 use super::write::warn;
@@ -30,7 +31,8 @@ const DIFFERENT: u8 = 3;
 /// After this time, a message shows that the command is still running.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-const HINT: &str = "nothing was changed; `dgate diff -f FILE` shows what a file would change";
+pub(super) const HINT: &str =
+    "nothing was changed; `dgate diff -f FILE` shows what a file would change";
 
 /// The files.
 #[derive(clap::Args)]
@@ -78,7 +80,7 @@ impl Source {
     }
 }
 
-/// Sends a bundle to `apply`.
+/// Sends a bundle to `apply`: as one change, or in parts if its documents are too large for that.
 fn send(
     client: &Client,
     what: &str,
@@ -87,13 +89,18 @@ fn send(
 ) -> Result<(Api, Value), Failure> {
     let path = format!("/api/v1/apply?{}", query.join("&"));
     let api = client.connection.open()?;
-    let answer = while_waiting(
-        &format!("{what}: {} resources to {}", merged.len(), api.base()),
-        || api.call(Method::POST, &path, Some(&merged.json)),
-    )?;
-    let answer = answer
-        .json()
-        .map_err(|problem| problem.of(what, HINT, |e| merged.place(e)))?;
+    let send = || {
+        if merged.apart.is_empty() {
+            match api.call(Method::POST, &path, Some(&merged.json))?.json() {
+                Ok(answer) => return Ok(answer),
+                Err(problem) if problem.is_too_large() && parts::can_split(merged, query) => {}
+                Err(problem) => return Err(problem.of(what, HINT, |e| merged.place(e))),
+            }
+        }
+        parts::send(&api, what, merged, query)
+    };
+    let waiting = format!("{what}: {} resources to {}", merged.len(), api.base());
+    let answer = while_waiting(&waiting, send)?;
     warn(&answer);
     Ok((api, answer))
 }
@@ -166,7 +173,7 @@ impl Apply {
         let paint = Paint::for_stdout();
         let people = |answer: &Value| {
             let revision = &answer["revision"];
-            let list = changes::list(&answer["changes"], paint);
+            let list = changes::list(&answer["changes"], paint) + &parts::unlisted(answer);
             match (list.is_empty(), self.dry_run) {
                 (true, _) => format!("nothing to change, revision {revision}\n"),
                 (_, true) => format!("{list}{}\n", dry_run_at(revision)),
@@ -218,7 +225,7 @@ impl Diff {
             note("nothing would change");
         }
         let shown = self.client.output.show(&answer, |answer| {
-            changes::detailed(&answer["changes"], paint)
+            changes::detailed(&answer["changes"], paint) + &parts::unlisted(answer)
         });
         let code = match self.exit_code && !none {
             true => ExitCode::from(DIFFERENT),

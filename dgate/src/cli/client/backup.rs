@@ -1,26 +1,30 @@
 //! Backups with sensitive fields: `dgate export --with-secrets` creates them, and `apply` and `diff` read them. The
 //! gateway encrypts them, so sensitive data is never sent or stored in clear text. `apply` decrypts them here.
+//! A large backup is a [`stream`], which is never in memory as a whole.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, IsTerminal, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::ValueHint;
-use http::Method;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::apply::while_waiting;
 use super::bundle::name;
 use super::failure::Failure;
 use super::http::Api;
 use super::output::print;
 use crate::config::Diagnostic;
-use crate::store::seal::open_with_passphrase;
+use crate::store::seal::stream::{self, Key, SMALL};
+use crate::store::seal::{SealError, open_with_passphrase};
 
 const VARIABLE: &str = "DGATE_BACKUP_PASSPHRASE";
 
 const HINT: &str = "set it with DGATE_BACKUP_PASSPHRASE or --passphrase-file FILE";
+
+const WRONG: &str = "use the passphrase of the `dgate export --with-secrets` command";
 
 /// What a backup is sealed with.
 #[derive(Default, clap::Args)]
@@ -99,29 +103,73 @@ pub(super) fn save(
     }
     let passphrase = passphrase.fresh(what)?;
     let body = json!({ "passphrase": &*passphrase });
-    let answer = api.call(Method::POST, "/api/v1/backup", Some(&body))?;
-    let sealed = answer.text_or_fail(what, "no backup was made", Diagnostic::to_string)?;
-    if to_stdout {
-        return Ok(print(&sealed)?);
-    }
-    let hint = "the backup was not written: check the free space and the permissions";
-    write(path, sealed.as_bytes())
-        .map_err(|e| Failure::new(what, format_args!("{}: {e}", path.display()), hint))?;
-    if !quiet {
+    // A gateway that does not know `stream` ignores it.
+    let answer = api.download("/api/v1/backup?stream=true", &body)?;
+    let answer = answer.map_err(|e| e.of(what, "no backup was made", Diagnostic::to_string))?;
+    let mut size = 0;
+    let copy = |output: &mut dyn Write| {
+        size = receive(answer, output, &passphrase)?;
+        output.flush()
+    };
+    let written = while_waiting(what, || match to_stdout {
+        true => copy(&mut io::stdout().lock()),
+        false => write(path, copy),
+    });
+    written.map_err(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe if to_stdout => error.into(),
+        _ => {
+            let hint = "the backup was not written: check the free space, the permissions and the log of the gateway";
+            Failure::new(what, format_args!("{}: {error}", path.display()), hint)
+        }
+    })?;
+    if !quiet && !to_stdout {
         print(&format!(
-            "encrypted backup in {}, {} bytes: keep the passphrase in another place, the backup cannot be read without it\n",
+            "encrypted backup in {}, {size} bytes: keep the passphrase in another place, the backup cannot be read without it\n",
             path.display(),
-            sealed.len()
         ))?;
     }
     Ok(())
 }
 
+/// Copies a backup, and returns its size. A stream is verified on the way, because a proxy may hide that it ended early.
+fn receive(input: impl Read, output: &mut dyn Write, passphrase: &str) -> io::Result<u64> {
+    let mut copying = Copying {
+        input,
+        output,
+        size: 0,
+    };
+    let start = stream::start(&mut copying)?;
+    let mut all = BufReader::new(start.as_slice().chain(&mut copying));
+    if stream::is_stream(&start) {
+        let key = Key::read(&mut all, passphrase.as_bytes())?;
+        io::copy(&mut key.open(all), &mut io::sink())?;
+    } else {
+        io::copy(&mut all, &mut io::sink())?;
+    }
+    Ok(copying.size)
+}
+
+/// Writes everything that is read from it.
+struct Copying<'a, R> {
+    input: R,
+    output: &'a mut dyn Write,
+    size: u64,
+}
+
+impl<R: Read> Read for Copying<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        self.output.write_all(&buffer[..count])?;
+        self.size += count as u64;
+        Ok(count)
+    }
+}
+
 /// Replaces a file only after the new one is on disk, so that a failed backup does not destroy the last one.
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write(path: &Path, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
     // Pipes and devices are written directly.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-        return OpenOptions::new().write(true).open(path)?.write_all(bytes);
+        return fill(&mut OpenOptions::new().write(true).open(path)?);
     }
     let mut beside = path.file_name().unwrap_or_default().to_owned();
     beside.push(".part");
@@ -130,13 +178,8 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&beside)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let mut file = create(&beside)?;
+    let written = fill(&mut file).and_then(|()| file.sync_all());
     let renamed = written.and_then(|()| fs::rename(&beside, path));
     if renamed.is_err() {
         let _ = fs::remove_file(&beside);
@@ -144,23 +187,136 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     renamed
 }
 
-/// Decrypts a backup and returns its bundle.
+fn create(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true);
+    options.mode(0o600).open(path)
+}
+
+/// The content of a file for `apply`.
+pub(super) enum Input {
+    Bytes(Vec<u8>),
+    /// A streamed backup.
+    Stream(File),
+}
+
+impl Input {
+    /// Reads a file, or stdin for `-`. A streamed backup is read twice, so one from a pipe goes to a temporary file,
+    /// still encrypted.
+    pub(super) fn read(path: &Path) -> io::Result<Self> {
+        if path == Path::new("-") {
+            return Self::of(io::stdin().lock());
+        }
+        let mut file = File::open(path)?;
+        if file.metadata()?.is_file() {
+            if stream::is_stream(&stream::start(&mut file)?) {
+                return Ok(Self::Stream(file));
+            }
+            file.rewind()?;
+        }
+        Self::of(file)
+    }
+
+    fn of(mut input: impl Read) -> io::Result<Self> {
+        let mut bytes = stream::start(&mut input)?;
+        if !stream::is_stream(&bytes) {
+            input.read_to_end(&mut bytes)?;
+            return Ok(Self::Bytes(bytes));
+        }
+        let path = std::env::temp_dir().join(format!("dgate-backup-{:x}", fastrand::u128(..)));
+        let mut copy = || -> io::Result<Self> {
+            let mut file = create(&path)?;
+            fs::remove_file(&path)?;
+            io::copy(&mut bytes.as_slice().chain(&mut input), &mut file)?;
+            Ok(Self::Stream(file))
+        };
+        copy().map_err(|error| {
+            let what = format!("cannot copy it to {} ($TMPDIR)", path.display());
+            io::Error::new(error.kind(), format!("{what}: {error}"))
+        })
+    }
+}
+
+/// The documents of a large backup, which are kept apart from its bundle.
+pub(super) enum Documents {
+    /// Each as JSON.
+    Read(Vec<String>),
+    Stream(File, Box<Key>),
+}
+
+impl Documents {
+    /// Returns each document as JSON.
+    pub(super) fn read(&self) -> io::Result<Box<dyn Iterator<Item = io::Result<String>> + '_>> {
+        Ok(match self {
+            Self::Read(all) => Box::new(all.iter().cloned().map(Ok)),
+            Self::Stream(file, key) => Box::new(plain(file, key)?.lines().skip(1)),
+        })
+    }
+}
+
+/// Decrypts a streamed backup from its start.
+fn plain<'a>(mut file: &'a File, key: &'a Key) -> io::Result<impl BufRead + 'a> {
+    file.rewind()?;
+    let mut input = BufReader::new(file);
+    input.skip_until(b'\n')?;
+    Ok(key.open(input))
+}
+
+/// Decrypts and verifies a whole backup. Returns its bundle, and apart from it the documents of a large one.
 pub(super) fn open(
     path: &Path,
-    sealed: &[u8],
+    input: Input,
     passphrase: &Passphrase,
     what: &str,
-) -> Result<Value, Failure> {
+) -> Result<(Value, Option<Documents>), Failure> {
     let what = format!("{what}: {}", name(path));
     let known = passphrase.known(&what)?;
+    let parse = |json: &[u8]| {
+        serde_json::from_slice::<Value>(json).map_err(|_| {
+            let hint = "was it made by a later release of dgate?";
+            Failure::new(&what, "the backup contains no valid bundle", hint)
+        })
+    };
+    let sealed = match input {
+        Input::Bytes(sealed) => sealed,
+        Input::Stream(file) => {
+            let verified = while_waiting(&what, || verify(&file, &known));
+            let (key, bundle) = verified.map_err(|error| {
+                let hint = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                    Some(SealError::Passphrase) => WRONG,
+                    _ => "nothing was changed: use another copy of the backup",
+                };
+                Failure::new(&what, error, hint)
+            })?;
+            let documents = Documents::Stream(file, Box::new(key));
+            return Ok((parse(&bundle)?, Some(documents)));
+        }
+    };
     // Invalid UTF-8 means that the backup is damaged. Decryption then fails.
-    let sealed = String::from_utf8_lossy(sealed);
-    let opened = open_with_passphrase(known.as_bytes(), &sealed).map_err(|e| {
-        let hint = "use the passphrase of the `dgate export --with-secrets` command";
-        Failure::new(&what, e, hint)
-    })?;
-    serde_json::from_slice(&opened).map_err(|_| {
-        let hint = "was it made by a later release of dgate?";
-        Failure::new(&what, "the backup contains no valid bundle", hint)
-    })
+    let opened = open_with_passphrase(known.as_bytes(), &String::from_utf8_lossy(&sealed));
+    drop(sealed);
+    let opened = opened.map_err(|e| Failure::new(&what, e, WRONG))?;
+    let mut bundle = parse(&opened)?;
+    drop(opened);
+    let Some(Value::Array(documents)) = bundle.get_mut("documents") else {
+        return Ok((bundle, None));
+    };
+    let texts: Vec<_> = documents.iter().map(Value::to_string).collect();
+    if texts.iter().map(String::len).sum::<usize>() <= SMALL {
+        return Ok((bundle, None));
+    }
+    documents.clear();
+    Ok((bundle, Some(Documents::Read(texts))))
+}
+
+/// Decrypts a streamed backup to its end. Returns its key and its first line.
+fn verify(mut file: &File, passphrase: &str) -> io::Result<(Key, Zeroizing<Vec<u8>>)> {
+    file.rewind()?;
+    let mut input = BufReader::new(file);
+    let key = Key::read(&mut input, passphrase.as_bytes())?;
+    let (mut plain, mut bundle) = (key.open(input), Zeroizing::new(Vec::new()));
+    plain.read_until(b'\n', &mut bundle)?;
+    io::copy(&mut plain, &mut io::sink())?;
+    drop(plain);
+    Ok((key, bundle))
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value as Json};
 
-use super::backup::{self, Passphrase};
+use super::backup::{self, Documents, Input, Passphrase};
 use super::failure::Failure;
 use crate::config::{
     self, ConfigError, Diagnostic, Environment, Files, Node, Span, Value, join, steps,
@@ -19,11 +19,12 @@ use crate::store::seal::is_backup;
 const STDIN: &str = "stdin";
 
 /// Several files merged into one bundle.
-#[derive(Debug)]
 pub(super) struct Merged {
     parts: Vec<Part>,
     /// The bundle as it is sent.
     pub(super) json: Json,
+    /// The documents of large backups, which are not in [`Self::json`].
+    pub(super) apart: Vec<Documents>,
     /// The origin of each item: the index of its part and the pointer there. The keys are pointers into [`Self::json`].
     origins: HashMap<String, (usize, String)>,
 }
@@ -102,20 +103,24 @@ impl Merged {
         what: &str,
     ) -> Result<Self, Failure> {
         let environment = Environment::of_process();
-        let (mut parts, mut errors) = (Vec::new(), Vec::new());
+        let (mut parts, mut apart, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for path in paths {
-            let bytes = match bytes_of(path) {
-                Ok(bytes) => bytes,
+            let bytes = match Input::read(path) {
+                Ok(Input::Bytes(bytes)) if !is_backup(&bytes) => bytes,
+                Ok(input) => {
+                    let (bundle, documents) = backup::open(path, input, passphrase, what)?;
+                    parts.push(Part::restored(path, &bundle));
+                    apart.extend(documents);
+                    continue;
+                }
                 Err(error) => {
-                    errors.push(error);
+                    errors.push(ConfigError::Read {
+                        path: source(path),
+                        source: error,
+                    });
                     continue;
                 }
             };
-            if is_backup(&bytes) {
-                let bundle = backup::open(path, &bytes, passphrase, what)?;
-                parts.push(Part::restored(path, &bundle));
-                continue;
-            }
             match tree_of(path, &bytes).and_then(|tree| Part::new(path, tree, &environment)) {
                 Ok(part) => parts.push(Part {
                     text: String::from_utf8(bytes).unwrap_or_default(),
@@ -127,7 +132,8 @@ impl Merged {
         if !errors.is_empty() {
             return Err(unread(what, &errors));
         }
-        Self::of(parts).map_err(|errors| unread(what, &errors))
+        let merged = Self::of(parts).map_err(|errors| unread(what, &errors))?;
+        Ok(Self { apart, ..merged })
     }
 
     /// Reads a configuration file as the gateway does: without `resources` it declares none.
@@ -180,6 +186,7 @@ impl Merged {
             Ok(Self {
                 parts,
                 json: Json::Object(lists),
+                apart: Vec::new(),
                 origins,
             })
         } else {

@@ -73,6 +73,12 @@ impl Failure {
         }
     }
 
+    /// Adds a second hint.
+    pub(super) fn also(mut self, hint: &str) -> Self {
+        self.hint = format!("{}\nhint: {hint}", self.hint);
+        self
+    }
+
     /// Whether the only problem is that the reader has closed the output.
     pub(super) fn is_silent(&self) -> bool {
         self.code == 0
@@ -171,6 +177,24 @@ impl Problem {
     fn is_uncertain(&self) -> bool {
         let unavailable = self.status == StatusCode::SERVICE_UNAVAILABLE && !self.code.is_empty();
         self.is_write && self.status.is_server_error() && !unavailable
+    }
+
+    /// Whether the same request may succeed soon, for example after an election.
+    pub(super) fn is_temporary(&self) -> bool {
+        match self.status {
+            StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => true,
+            StatusCode::SERVICE_UNAVAILABLE => self.code != "storage_unavailable",
+            _ => false,
+        }
+    }
+
+    /// Whether the change is above `admin.max_body`, or above the limit of a cluster.
+    pub(super) fn is_too_large(&self) -> bool {
+        // The limit of a cluster has no code of its own.
+        let of_cluster = |error: &Diagnostic| {
+            error.pointer.is_empty() && error.detail.starts_with("a change in a cluster can have")
+        };
+        self.status == StatusCode::PAYLOAD_TOO_LARGE || self.errors.iter().any(of_cluster)
     }
 
     /// Whether the gateway does not know the endpoint.

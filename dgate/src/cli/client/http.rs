@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use serde_json::Value;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
@@ -219,8 +219,38 @@ impl Api {
         body: Option<&Value>,
         revision: Option<u64>,
     ) -> Result<Answer, Failure> {
-        let broken = |error: ureq::Error| self.unreachable(&method, path, &error);
-        let mut request = self.request(&method, path, "application/json");
+        let response = self.send(&method, path, body.map(Value::to_string), revision)?;
+        self.answer(&method, path, response)
+    }
+
+    /// Sends a POST request with a body that is JSON already.
+    pub(super) fn post(&self, path: &str, json: String) -> Result<Answer, Failure> {
+        let response = self.send(&Method::POST, path, Some(json), None)?;
+        self.answer(&Method::POST, path, response)
+    }
+
+    /// Sends a POST request, and returns a successful response as a stream.
+    pub(super) fn download(
+        &self,
+        path: &str,
+        body: &Value,
+    ) -> Result<Result<impl io::Read + use<>, Box<Problem>>, Failure> {
+        let response = self.send(&Method::POST, path, Some(body.to_string()), None)?;
+        if response.status().is_success() && names_revision(response.headers()) {
+            return Ok(Ok(response.into_body().into_reader()));
+        }
+        let answer = self.answer(&Method::POST, path, response)?;
+        Ok(Err(Box::new(answer.problem())))
+    }
+
+    fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Option<String>,
+        revision: Option<u64>,
+    ) -> Result<Response<ureq::Body>, Failure> {
+        let mut request = self.request(method, path, "application/json");
         if let Some(revision) = revision {
             let tag = HeaderValue::from_str(&format!("\"{revision}\""));
             let tag = tag.expect("a number between quotation marks");
@@ -228,7 +258,7 @@ impl Api {
         }
         let response = match body {
             None => {
-                let read = method == Method::GET && !path.starts_with("/api/v1/export");
+                let read = *method == Method::GET && !path.starts_with("/api/v1/export");
                 let limit = if read {
                     READ.min(self.limit)
                 } else {
@@ -238,11 +268,10 @@ impl Api {
                 let request = request.timeout_recv_response(Some(limit)).build();
                 self.agent.run(request)
             }
-            Some(json) => {
+            Some(text) => {
                 let (mut head, ()) = request.into_parts();
                 let media = HeaderValue::from_static("application/json");
                 head.headers.insert(header::CONTENT_TYPE, media);
-                let text = json.to_string();
                 if text.len() > LARGE {
                     // Without this, a rejected large body closes the connection before the response arrives.
                     let expect = HeaderValue::from_static("100-continue");
@@ -251,7 +280,15 @@ impl Api {
                 self.agent.run(Request::from_parts(head, text))
             }
         };
-        let mut response = response.map_err(broken)?;
+        response.map_err(|error| self.unreachable(method, path, &error))
+    }
+
+    fn answer(
+        &self,
+        method: &Method,
+        path: &str,
+        mut response: Response<ureq::Body>,
+    ) -> Result<Answer, Failure> {
         let retry_after = response.headers().get(header::RETRY_AFTER);
         let retry_after = retry_after.and_then(|v| v.to_str().ok()).map(str::to_owned);
         let from_gateway = names_revision(response.headers());
@@ -264,9 +301,9 @@ impl Api {
         Ok(Answer {
             status: response.status(),
             from_gateway,
-            is_write: method != Method::GET,
+            is_write: *method != Method::GET,
             retry_after,
-            body: body.map_err(broken)?,
+            body: body.map_err(|error| self.unreachable(method, path, &error))?,
         })
     }
 
@@ -419,19 +456,6 @@ impl Answer {
     pub(in crate::cli) fn or_fail(self, what: &str, hint: &str) -> Result<Value, Failure> {
         self.json()
             .map_err(|problem| problem.of(what, hint, Diagnostic::to_string))
-    }
-
-    /// The body as text. An error response is a failure of `what`, and `place` formats its errors.
-    pub(super) fn text_or_fail(
-        self,
-        what: &str,
-        hint: &str,
-        place: impl Fn(&Diagnostic) -> String,
-    ) -> Result<String, Failure> {
-        match self.is_good() {
-            true => Ok(self.text()),
-            false => Err(self.problem().of(what, hint, place)),
-        }
     }
 
     /// The body as text.

@@ -14,6 +14,7 @@ mod history;
 mod http;
 mod logs;
 mod output;
+mod parts;
 mod plugged;
 mod plugins;
 mod resources;

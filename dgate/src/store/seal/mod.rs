@@ -20,6 +20,8 @@
 
 mod keys;
 mod passphrase;
+#[cfg(feature = "admin")]
+pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 

@@ -13,7 +13,7 @@ const FORM: &str = "dgate-backup.v1";
 
 /// The second recommended option of RFC 9106, section 4, for machines that cannot spare 2 GiB: 64 MiB, 3 passes, 4
 /// lanes.
-const WORK: [u32; 3] = [64 << 10, 3, 4];
+pub(super) const WORK: [u32; 3] = [64 << 10, 3, 4];
 
 /// Maximum accepted parameters: 1 GiB, 32 passes, 64 lanes. A backup with higher ones would only serve to block the
 /// reader.
@@ -25,21 +25,40 @@ pub fn seal_with_passphrase(passphrase: &[u8], plain: &[u8]) -> String {
 }
 
 pub(super) fn seal_with_work(work: [u32; 3], passphrase: &[u8], plain: &[u8]) -> String {
-    let mut salt = [0; 16];
-    getrandom::fill(&mut salt).expect("the system gives random numbers");
-    let [memory, passes, lanes] = work;
-    let head = format!(
-        "{FORM}.{memory}-{passes}-{lanes}.{}",
-        BASE64URL_NOPAD.encode(&salt)
-    );
-    let key = key(passphrase, &salt, work).expect("a salt of 16 bytes and parameters of an RFC");
+    let (head, key) = new_key(FORM, work, passphrase);
     let sealed = seal_with(&key, &head, plain);
     format!("{head}.{}", BASE64URL_NOPAD.encode(&sealed))
 }
 
-/// Whether a text starts like a backup.
+/// Derives a key with a random salt. Returns it with the head of the backup, from which [`key_of`] derives it again.
+pub(super) fn new_key(form: &str, work: [u32; 3], passphrase: &[u8]) -> (String, LessSafeKey) {
+    let mut salt = [0; 16];
+    getrandom::fill(&mut salt).expect("the system gives random numbers");
+    let [memory, passes, lanes] = work;
+    let head = format!(
+        "{form}.{memory}-{passes}-{lanes}.{}",
+        BASE64URL_NOPAD.encode(&salt)
+    );
+    let key = key(passphrase, &salt, work).expect("a salt of 16 bytes and parameters of an RFC");
+    (head, key)
+}
+
+/// The key for the head of a backup. `None` if the head is invalid.
+pub(super) fn key_of(form: &str, head: &str, passphrase: &[u8]) -> Option<LessSafeKey> {
+    let (work, salt) = head
+        .strip_prefix(form)?
+        .strip_prefix('.')?
+        .split_once('.')?;
+    let work: Result<Vec<u32>, _> = work.split('-').map(str::parse).collect();
+    let work: [u32; 3] = work.ok()?.try_into().ok()?;
+    let salt = BASE64URL_NOPAD.decode(salt.as_bytes()).ok()?;
+    let bounded = work.iter().zip(MOST_WORK).all(|(work, most)| *work <= most);
+    bounded.then(|| key(passphrase, &salt, work))?
+}
+
+/// Whether a text starts like a backup, in any format.
 pub fn is_backup(text: &[u8]) -> bool {
-    text.trim_ascii_start().starts_with(FORM.as_bytes())
+    text.trim_ascii_start().starts_with(b"dgate-backup.v")
 }
 
 /// Decrypts a backup. Surrounding white space is ignored.
@@ -52,25 +71,15 @@ pub fn open_with_passphrase(
     text: &str,
 ) -> Result<Zeroizing<Vec<u8>>, SealError> {
     let parts = || {
-        let text = text.trim();
-        let (head, data) = text.rsplit_once('.')?;
-        let (work, salt) = head
-            .strip_prefix(FORM)?
-            .strip_prefix('.')?
-            .split_once('.')?;
-        let work: Result<Vec<u32>, _> = work.split('-').map(str::parse).collect();
-        let work: [u32; 3] = work.ok()?.try_into().ok()?;
-        let salt = BASE64URL_NOPAD.decode(salt.as_bytes()).ok()?;
+        let (head, data) = text.trim().rsplit_once('.')?;
         let data = BASE64URL_NOPAD.decode(data.as_bytes()).ok()?;
-        let bounded = work.iter().zip(MOST_WORK).all(|(work, most)| *work <= most);
-        bounded.then_some((head, data, salt, work))
+        Some((head, data, key_of(FORM, head, passphrase)?))
     };
     let broken = || match is_backup(text.as_bytes()) {
         true => SealError::Incomplete,
         false => SealError::NotSealed,
     };
-    let (head, data, salt, work) = parts().ok_or_else(broken)?;
-    let key = key(passphrase, &salt, work).ok_or_else(broken)?;
+    let (head, data, key) = parts().ok_or_else(broken)?;
     open_with(&key, head, data).ok_or(SealError::Passphrase)
 }
 

@@ -116,6 +116,10 @@ pub(in crate::cli::client) fn with_defaults(
 
 /// Starts a rollout with the settings in `body`. Those that are null get their default.
 fn send(api: &Api, what: &str, merged: &Merged, mut body: Value) -> Result<Value, Failure> {
+    if !merged.apart.is_empty() {
+        let cause = "the backup contains documents, which cannot be rolled out";
+        return Err(Failure::new(what, cause, "use `dgate apply -f FILE`"));
+    }
     if body["namespace"].is_null() {
         body["namespace"] = json!(common_namespace(&merged.json));
     }

@@ -1,0 +1,119 @@
+//! `POST /api/v1/backup`: the whole state with its sensitive fields, encrypted, for everybody with write access.
+//!
+//! A backup in one piece contains a bundle. A streamed one contains lines of JSON: first the bundle without documents,
+//! then one line for each document.
+
+use super::Shared;
+use super::export::{Contents, json_of, streamed};
+use super::problem::Refusal;
+use super::resources::{Answer, Query, body, off_the_runtime};
+use crate::config::typed_at;
+use crate::control::LedgerError;
+use crate::resource::Spec;
+use crate::store::seal::seal_with_passphrase;
+use crate::store::seal::stream::{SMALL, Writer};
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::extract::rejection::BytesRejection;
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::iter::{from_fn, once};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use zeroize::Zeroizing;
+
+/// Allows one backup at a time, because each needs 64 MiB for the key derivation, and one that is not streamed keeps the
+/// whole state in memory.
+static TURN: Semaphore = Semaphore::const_new(1);
+
+#[derive(Deserialize)]
+pub(super) struct BackupQuery {
+    /// Whether the client accepts the streamed format.
+    #[serde(default)]
+    stream: bool,
+}
+
+/// The body of a backup.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Backup {
+    /// What opens the backup again, of 12 characters or more.
+    #[schemars(length(min = 12, max = 1024), extend("writeOnly" = true))]
+    passphrase: String,
+}
+
+/// `POST /api/v1/backup`
+///
+/// This is a write, although it changes nothing. It therefore needs write access, is rejected with `watch_only`, is in
+/// the audit log, and is not cached. A user with write access could also read every secret through a module.
+pub(super) async fn backup(
+    State(shared): State<Shared>,
+    Query(query): Query<BackupQuery>,
+    headers: HeaderMap,
+    bytes: Result<Bytes, BytesRejection>,
+) -> Answer {
+    let wish: Backup = typed_at(&body(&headers, bytes)?, "").map_err(Refusal::invalid)?;
+    let passphrase = Zeroizing::new(wish.passphrase);
+    let Ok(turn) = TURN.try_acquire() else {
+        return Ok(busy());
+    };
+    let control = shared.gateway.control().clone();
+    // The work continues if the client disconnects, so it keeps the permit.
+    let seal = move || -> Result<_, LedgerError> {
+        let mut contents = Contents::new(control, None, Spec::to_json_with_sensitive);
+        // A small backup keeps the format that all releases read.
+        if query.stream && !contents.fits_in(SMALL)? {
+            let body = in_chunks(contents, &passphrase, turn);
+            return Ok(("application/octet-stream", body));
+        }
+        Ok(("text/plain; charset=utf-8", whole(contents, &passphrase)?))
+    };
+    let (media, body) = off_the_runtime(seal).await?;
+    let head = [
+        (header::CONTENT_TYPE, media),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Ok((head, body).into_response())
+}
+
+fn busy() -> Response {
+    let detail = "another backup is in progress";
+    let refusal = Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "backup_in_progress",
+        detail,
+    );
+    let mut response = refusal.into_response();
+    let soon = HeaderValue::from_static("5");
+    response.headers_mut().insert(header::RETRY_AFTER, soon);
+    response
+}
+
+fn whole(contents: Contents, passphrase: &str) -> Result<Body, LedgerError> {
+    let mut plain = Zeroizing::new(String::new());
+    for piece in contents.json() {
+        plain.push_str(&Zeroizing::new(piece?));
+    }
+    let mut sealed = seal_with_passphrase(passphrase.as_bytes(), plain.as_bytes());
+    sealed.push('\n');
+    Ok(sealed.into())
+}
+
+fn in_chunks(mut contents: Contents, passphrase: &str, turn: SemaphorePermit<'static>) -> Body {
+    let (mut writer, mut head) = Writer::new(passphrase.as_bytes());
+    let resources = Zeroizing::new(format!("{}\n", contents.resources.take()));
+    head.extend(writer.seal(resources.as_bytes()));
+    let mut running = Some((writer, turn));
+    let pages = from_fn(move || {
+        let (writer, _) = running.as_mut()?;
+        let Some(page) = contents.next() else {
+            return running.take().map(|(writer, _)| Ok(writer.finish()));
+        };
+        Some(page.map(|page| {
+            let lines: String = page.iter().map(|d| json_of(d) + "\n").collect();
+            writer.seal(lines.as_bytes())
+        }))
+    });
+    streamed(once(Ok(head)).chain(pages))
+}

@@ -1,0 +1,349 @@
+//! Applies a bundle whose documents are too large for one change: first all resources as one change, then the documents
+//! in batches. A part that was applied already changes nothing, so each part and the whole command can be repeated.
+//!
+//! Dry runs check the documents of files before the first write. Those of a backup come from a gateway, and need none.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value, json};
+
+use super::apply::HINT;
+use super::bundle::Merged;
+use super::failure::{Failure, Problem};
+use super::http::Api;
+use super::output::note;
+use crate::config::Diagnostic;
+
+/// Maximum size of a batch in bytes, unless one document is larger. Other writes and the heartbeats of a cluster wait
+/// for a batch.
+const BYTES: usize = 1 << 20;
+
+/// Maximum number of documents in a batch.
+const COUNT: usize = 1000;
+
+/// Maximum number of changed documents that the result lists.
+const LISTED: usize = 100;
+
+/// How long a part is repeated while the gateway is unavailable, and the pause between two attempts.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(500);
+
+const DRY_RUN: &str = "dry_run=true";
+
+/// Whether a bundle gets smaller without its documents, and keeps its meaning.
+pub(super) fn can_split(merged: &Merged, query: &[String]) -> bool {
+    !documents(merged).is_empty() && !query.iter().any(|pair| pair == "reload=true")
+}
+
+/// Sends a bundle in parts. The result is like the response to one change, with `unlisted` for the number of changed
+/// documents that `changes` leaves out.
+pub(super) fn send(
+    api: &Api,
+    what: &str,
+    merged: &Merged,
+    query: &[String],
+) -> Result<Value, Failure> {
+    let dry_run = query.iter().any(|pair| pair == DRY_RUN);
+    let mut parts = Parts::new(api, what, merged, query)?;
+    if dry_run {
+        return parts.run(true);
+    }
+    if !merged.is_restore() {
+        parts.run(true)?;
+        note(
+            "the files are too large for one change: applying the resources first, then the documents in batches",
+        );
+    }
+    parts.run(false).map_err(|failure| match parts.written {
+        None => failure,
+        Some(count) => failure.also(&format!(
+            "the resources and {count} documents are applied, the other documents are not: run the same command again \
+             to complete it"
+        )),
+    })
+}
+
+/// The line for the changes that a result leaves out.
+pub(super) fn unlisted(answer: &Value) -> String {
+    match answer["unlisted"].as_u64() {
+        None | Some(0) => String::new(),
+        Some(count) => format!("… and {count} more documents\n"),
+    }
+}
+
+/// A document as JSON, with its index in the merged bundle if it is there.
+struct Item(String, Option<usize>);
+
+struct Parts<'a> {
+    api: &'a Api,
+    what: &'a str,
+    merged: &'a Merged,
+    query: &'a [String],
+    /// The documents that go with the resources: the first one of each collection that the bundle does not declare.
+    /// `prune` then sees the same namespaces and collections as in the whole bundle.
+    first: Vec<usize>,
+    /// The size of a batch. It shrinks if `admin.max_body` is lower.
+    bytes: usize,
+    /// The number of applied documents, once the resources are applied.
+    written: Option<usize>,
+}
+
+/// The progress of one pass over all parts.
+struct Pass {
+    dry_run: bool,
+    /// In a dry run, what a batch needs of the resources that were not written: namespaces and collections.
+    pending: Map<String, Value>,
+    result: Value,
+    changed: usize,
+}
+
+impl<'a> Parts<'a> {
+    fn new(
+        api: &'a Api,
+        what: &'a str,
+        merged: &'a Merged,
+        query: &'a [String],
+    ) -> Result<Self, Failure> {
+        let collections = list(&merged.json["collections"]).iter();
+        let mut known: HashSet<_> = collections.map(|item| path(item, &["name"])).collect();
+        let (mut first, mut seen) = (Vec::new(), HashMap::new());
+        for (at, document) in documents(merged).iter().enumerate() {
+            if known.insert(path(document, &["collection"])) {
+                first.push(at);
+            }
+            // The gateway finds a duplicate only within one batch.
+            let key = path(document, &["collection", "id"]);
+            if document["id"].is_string()
+                && let Some(before) = seen.insert(key.clone(), at)
+            {
+                let error = Diagnostic {
+                    pointer: format!("/documents/{at}"),
+                    span: None,
+                    detail: format!(
+                        "document `{key}` appears twice in the bundle, first at /documents/{before}"
+                    ),
+                    within: None,
+                };
+                return Err(Failure::invalid(what, vec![merged.place(&error)]));
+            }
+        }
+        Ok(Self {
+            api,
+            what,
+            merged,
+            query,
+            first,
+            bytes: BYTES,
+            written: None,
+        })
+    }
+
+    fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
+        let merged = self.merged;
+        let item = |at: usize| Item(documents(merged)[at].to_string(), Some(at));
+        let lists = merged.json.as_object().into_iter().flatten();
+        let resources = lists
+            .filter(|(kind, _)| *kind != "documents")
+            .map(|(kind, items)| (kind.clone(), items.clone()));
+        let first: Vec<_> = self.first.iter().copied().map(item).collect();
+        let result = self.post(&resources.collect(), &first, dry_run, true)?;
+        let result = result.map_err(|problem| self.failure(*problem, &first))?;
+        if !dry_run {
+            self.written = Some(first.len());
+        }
+        let mut pass = Pass {
+            dry_run,
+            pending: match dry_run {
+                true => pending(merged, &result),
+                false => Map::new(),
+            },
+            result,
+            changed: 0,
+        };
+        let what = self.what;
+        let unread = |error: io::Error| Failure::new(what, error, "check the file of the backup");
+        for backup in &merged.apart {
+            let lines = backup.read().map_err(unread)?;
+            let items = lines.map(|line| line.map(|json| Item(json, None)).map_err(unread));
+            self.all(&mut pass, items)?;
+        }
+        let first = self.first.clone();
+        let rest = (0..documents(merged).len()).filter(|at| first.binary_search(at).is_err());
+        self.all(&mut pass, rest.map(item).map(Ok))?;
+        pass.result["unlisted"] = pass.changed.saturating_sub(LISTED).into();
+        Ok(pass.result)
+    }
+
+    /// Sends documents in batches.
+    fn all(
+        &mut self,
+        pass: &mut Pass,
+        items: impl Iterator<Item = Result<Item, Failure>>,
+    ) -> Result<(), Failure> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for item in items {
+            let item = item?;
+            if batch.len() == COUNT || bytes + item.0.len() > self.bytes {
+                self.batch(pass, &std::mem::take(&mut batch))?;
+                bytes = 0;
+            }
+            bytes += item.0.len();
+            batch.push(item);
+        }
+        self.batch(pass, &batch)
+    }
+
+    fn batch(&mut self, pass: &mut Pass, items: &[Item]) -> Result<(), Failure> {
+        if items.is_empty() {
+            return Ok(());
+        }
+        let answer = match self.post(&pass.pending, items, pass.dry_run, false)? {
+            Ok(answer) => answer,
+            Err(problem) if problem.is_too_large() && items.len() > 1 => {
+                self.bytes = items.iter().map(|item| item.0.len()).sum::<usize>() / 2;
+                let (left, right) = items.split_at(items.len() / 2);
+                self.batch(pass, left)?;
+                return self.batch(pass, right);
+            }
+            Err(problem) => return Err(self.failure(*problem, items)),
+        };
+        if let Some(written) = &mut self.written {
+            *written += items.len();
+        }
+        pass.note(&answer, items);
+        Ok(())
+    }
+
+    /// Sends one part, and repeats it while the gateway is unavailable.
+    fn post(
+        &self,
+        resources: &Map<String, Value>,
+        items: &[Item],
+        dry_run: bool,
+        is_first: bool,
+    ) -> Result<Result<Value, Box<Problem>>, Failure> {
+        let query = self.query.iter().map(String::as_str);
+        let query = query.filter(|pair| *pair != DRY_RUN && (is_first || *pair != "prune=true"));
+        let query: Vec<_> = query.chain(dry_run.then_some(DRY_RUN)).collect();
+        let path = format!("/api/v1/apply?{}", query.join("&"));
+        let mut body = String::from("{");
+        for (kind, items) in resources {
+            body += &format!("{}:{items},", json!(kind));
+        }
+        let items: Vec<_> = items.iter().map(|item| item.0.as_str()).collect();
+        body += &format!(r#""documents":[{}]}}"#, items.join(","));
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let result = self
+                .api
+                .post(&path, body.clone())
+                .map(|answer| answer.json());
+            let again = match &result {
+                Ok(Ok(_)) => false,
+                Ok(Err(problem)) => problem.is_temporary(),
+                // A gateway that has answered before may be restarting. Otherwise the address may be wrong.
+                Err(_) => !is_first,
+            };
+            if !again || Instant::now() > deadline {
+                return result;
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Converts the problem of a part, with the positions of its documents in the files.
+    fn failure(&self, problem: Problem, items: &[Item]) -> Failure {
+        let hint = match self.written {
+            None => HINT,
+            Some(_) => "the gateway has rejected a batch of documents",
+        };
+        problem.of(self.what, hint, |error| {
+            let Some(rest) = error.pointer.strip_prefix("/documents/") else {
+                return self.merged.place(error);
+            };
+            let (index, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            match index.parse().ok().and_then(|index: usize| items.get(index)) {
+                Some(Item(_, Some(at))) => self.merged.place(&Diagnostic {
+                    pointer: format!("/documents/{at}{below}"),
+                    ..error.clone()
+                }),
+                Some(item) => format!("document `{}`: {}", item.parsed().0, error.detail),
+                None => error.to_string(),
+            }
+        })
+    }
+}
+
+impl Item {
+    /// The path of the document, and the document.
+    fn parsed(&self) -> (String, Value) {
+        let document = serde_json::from_str(&self.0).unwrap_or_default();
+        (path(&document, &["collection", "id"]), document)
+    }
+}
+
+impl Pass {
+    /// Adds the response to a batch to the result.
+    fn note(&mut self, answer: &Value, items: &[Item]) {
+        self.result["revision"] = answer["revision"].clone();
+        // A diff shows the new documents, which it cannot find in the bundle of a large backup.
+        let mut sent: Option<HashMap<_, _>> = None;
+        for change in list(&answer["changes"]) {
+            if change["kind"] != "document" {
+                continue;
+            }
+            self.changed += 1;
+            if self.changed <= LISTED
+                && let Some(changes) = self.result["changes"].as_array_mut()
+            {
+                let mut change = change.clone();
+                if self.dry_run {
+                    let sent = sent.get_or_insert_with(|| items.iter().map(Item::parsed).collect());
+                    let after = change["key"].as_str().and_then(|key| sent.remove(key));
+                    change["after"] = after.unwrap_or_default();
+                }
+                changes.push(change);
+            }
+        }
+    }
+}
+
+/// The namespaces that a dry run would create, and the collections that it would create or change.
+fn pending(merged: &Merged, answer: &Value) -> Map<String, Value> {
+    let (mut namespaces, mut changed) = (Vec::new(), HashSet::new());
+    for change in list(&answer["changes"]) {
+        // The other fields of a namespace may refer to resources that do not exist yet.
+        if change["kind"] == "namespace" && change["op"] == "create" {
+            namespaces.push(json!({"name": change["key"]}));
+        } else if change["kind"] == "collection" {
+            changed.extend(change["key"].as_str());
+        }
+    }
+    let collections = list(&merged.json["collections"]).iter();
+    let collections = collections.filter(|item| changed.contains(path(item, &["name"]).as_str()));
+    Map::from_iter([
+        ("namespaces".to_owned(), namespaces.into()),
+        ("collections".to_owned(), collections.cloned().collect()),
+    ])
+}
+
+fn documents(merged: &Merged) -> &[Value] {
+    list(&merged.json["documents"])
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The namespace and these fields of an item, as in the key of a change.
+fn path(item: &Value, fields: &[&str]) -> String {
+    let mut names = vec![item["namespace"].as_str().unwrap_or("default")];
+    names.extend(
+        fields
+            .iter()
+            .map(|field| item[*field].as_str().unwrap_or_default()),
+    );
+    names.join("/")
+}

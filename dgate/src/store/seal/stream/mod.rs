@@ -1,0 +1,68 @@
+//! Encrypts a large backup in chunks, so that neither side holds it in memory. The key is derived as in
+//! [`passphrase`](super::passphrase).
+//!
+//! ```text
+//! dgate-backup.v2.<memory in KiB>-<passes>-<lanes>.<salt>\n
+//! <length: 4 bytes, big-endian><nonce, ciphertext, tag>      for each chunk
+//! ```
+//!
+//! Each chunk is bound to the first line and to its number, and only the last one is empty. Chunks therefore cannot be
+//! changed, moved, left out or cut off unnoticed.
+
+#[cfg(feature = "cli")]
+mod read;
+
+#[cfg(feature = "cli")]
+pub(crate) use read::{Key, is_stream, start};
+
+use super::passphrase::{WORK, new_key};
+use super::seal_with;
+use aws_lc_rs::aead::LessSafeKey;
+
+/// With documents of up to this size in bytes, a backup is not streamed, and is restored as one change.
+pub(crate) const SMALL: usize = 16 << 20;
+
+const FORM: &str = "dgate-backup.v2";
+
+/// Maximum size in bytes of the plain text of a chunk.
+const CHUNK: usize = 1 << 20;
+
+/// What a chunk is bound to.
+fn place(head: &str, number: u64) -> String {
+    format!("{head}/{number}")
+}
+
+/// Encrypts a stream.
+pub(crate) struct Writer {
+    key: LessSafeKey,
+    head: String,
+    chunks: u64,
+}
+
+impl Writer {
+    /// Also returns the first bytes of the stream. Intentionally takes some tenths of a second and 64 MiB.
+    pub(crate) fn new(passphrase: &[u8]) -> (Self, Vec<u8>) {
+        let (head, key) = new_key(FORM, WORK, passphrase);
+        let line = format!("{head}\n").into_bytes();
+        let chunks = 0;
+        (Self { key, head, chunks }, line)
+    }
+
+    /// The next bytes of the stream.
+    pub(crate) fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
+        let chunks: Vec<_> = plain.chunks(CHUNK).map(|part| self.chunk(part)).collect();
+        chunks.concat()
+    }
+
+    /// The last bytes of the stream.
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        self.chunk(&[])
+    }
+
+    fn chunk(&mut self, plain: &[u8]) -> Vec<u8> {
+        let sealed = seal_with(&self.key, &place(&self.head, self.chunks), plain);
+        self.chunks += 1;
+        // A chunk has about 1 MiB at most.
+        [&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat()
+    }
+}

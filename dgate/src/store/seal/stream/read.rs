@@ -1,0 +1,151 @@
+//! Decrypts a streamed backup. Errors in its content are [`SealError`]s inside I/O errors.
+
+use super::{CHUNK, FORM, place};
+use crate::store::seal::passphrase::key_of;
+use crate::store::seal::{SealError, open_with};
+use aws_lc_rs::aead::{LessSafeKey, MAX_TAG_LEN, NONCE_LEN};
+use std::io::{self, BufRead, Read};
+use zeroize::Zeroizing;
+
+/// Maximum length of the first line in bytes.
+const HEAD: u64 = 256;
+
+/// Reads as many bytes as [`is_stream`] needs.
+pub(crate) fn start(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    input.take(FORM.len() as u64).read_to_end(&mut start)?;
+    Ok(start)
+}
+
+/// Whether these are the first bytes of a streamed backup.
+pub(crate) fn is_stream(start: &[u8]) -> bool {
+    start.starts_with(FORM.as_bytes())
+}
+
+fn incomplete() -> io::Error {
+    io::Error::other(SealError::Incomplete)
+}
+
+/// The key of one backup.
+pub(crate) struct Key {
+    key: LessSafeKey,
+    head: String,
+}
+
+impl Key {
+    /// Reads the first line of a backup, and derives its key.
+    pub(crate) fn read(input: &mut impl BufRead, passphrase: &[u8]) -> io::Result<Self> {
+        let mut line = Vec::new();
+        input.take(HEAD).read_until(b'\n', &mut line)?;
+        let line = line.strip_suffix(b"\n").ok_or_else(incomplete)?;
+        let head = String::from_utf8_lossy(line).into_owned();
+        let key = key_of(FORM, &head, passphrase).ok_or_else(incomplete)?;
+        Ok(Self { key, head })
+    }
+
+    /// Decrypts what follows the first line. The result ends without an error only if the backup is complete.
+    pub(crate) fn open<R: Read>(&self, input: R) -> Plain<'_, R> {
+        Plain {
+            key: self,
+            input,
+            chunks: 0,
+            chunk: Zeroizing::default(),
+            taken: 0,
+            ended: false,
+        }
+    }
+}
+
+/// The plain text of a backup.
+pub(crate) struct Plain<'a, R> {
+    key: &'a Key,
+    input: R,
+    chunks: u64,
+    chunk: Zeroizing<Vec<u8>>,
+    taken: usize,
+    ended: bool,
+}
+
+impl<R: Read> Plain<'_, R> {
+    fn exactly(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        let read = self.input.read_exact(buffer);
+        read.map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => incomplete(),
+            _ => error,
+        })
+    }
+
+    fn next_chunk(&mut self) -> io::Result<()> {
+        let mut length = [0; 4];
+        self.exactly(&mut length)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > NONCE_LEN + CHUNK + MAX_TAG_LEN {
+            return Err(incomplete());
+        }
+        let mut sealed = vec![0; length];
+        self.exactly(&mut sealed)?;
+        let Key { key, head } = self.key;
+        let chunk = open_with(key, &place(head, self.chunks), sealed);
+        let chunk = chunk.ok_or_else(|| match self.chunks {
+            0 => io::Error::other(SealError::Passphrase),
+            _ => incomplete(),
+        })?;
+        if chunk.is_empty() && self.input.read(&mut [0])? > 0 {
+            return Err(incomplete());
+        }
+        self.chunks += 1;
+        (self.ended, self.taken, self.chunk) = (chunk.is_empty(), 0, chunk);
+        Ok(())
+    }
+}
+
+impl<R: Read> BufRead for Plain<'_, R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.taken == self.chunk.len() && !self.ended {
+            self.next_chunk()?;
+        }
+        Ok(&self.chunk[self.taken..])
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.taken = self.chunk.len().min(self.taken + count);
+    }
+}
+
+impl<R: Read> Read for Plain<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Writer;
+    use super::*;
+
+    #[test]
+    fn detects_changed_moved_and_missing_chunks() {
+        let (mut writer, head) = Writer::new(b"a passphrase");
+        let (one, two) = (writer.seal(b"one"), writer.seal(b"two"));
+        let end = writer.finish();
+        let key = Key::read(&mut &head[..], b"a passphrase").unwrap();
+        let open = |bytes: &[u8]| io::read_to_string(key.open(bytes));
+        let whole = [&one[..], &two, &end].concat();
+        assert_eq!(open(&whole).unwrap(), "onetwo");
+        for at in 0..whole.len() {
+            assert!(open(&whole[..at]).is_err(), "cut at {at}");
+            let mut changed = whole.clone();
+            changed[at] ^= 1;
+            assert!(open(&changed).is_err(), "changed at {at}");
+        }
+        for chunks in [
+            [&two[..], &one, &end],
+            [&one[..], &end, &[]],
+            [&whole[..], &two, &[]],
+        ] {
+            assert!(open(&chunks.concat()).is_err());
+        }
+    }
+}

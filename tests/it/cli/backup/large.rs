@@ -1,0 +1,192 @@
+//! Tests of backups and files that are too large for one change.
+
+use super::*;
+use dgate_tests::upstream::RawUpstream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+fn documents(count: usize, size: usize) -> Value {
+    let one = |id: usize| json!({"collection": "big", "id": format!("{id:04}"), "data": "x".repeat(size)});
+    (0..count).map(one).collect()
+}
+
+fn limited(max_body: &str) -> Process {
+    Process::start(json!({"admin": {"max_body": max_body}}))
+}
+
+async fn has(gateway: &Process, path: &str) -> bool {
+    let path = format!("/api/v1/{path}");
+    call(gateway.admin_addr(), "GET", &path, &[], None)
+        .await
+        .status
+        == 200
+}
+
+/// A server that sends these responses in turn, as if it were a gateway.
+fn scripted(answers: Vec<(u16, Vec<u8>)>) -> (RawUpstream, Place) {
+    let (answers, next) = (Arc::new(answers), Arc::new(AtomicUsize::new(0)));
+    let server = RawUpstream::start(move |mut conn| {
+        let (answers, next) = (answers.clone(), next.clone());
+        async move {
+            let head = conn.read_head().await?.to_lowercase();
+            let length = head
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: "));
+            conn.read_exact(length.unwrap().parse().unwrap()).await?;
+            let (status, body) = &answers[next.fetch_add(1, Relaxed)];
+            let head =
+                format!("HTTP/1.1 {status} X\r\nX-DGate-Revision: 1\r\nConnection: close\r\n\r\n");
+            conn.write([head.as_bytes(), body].concat()).await?;
+            conn.close().await
+        }
+    });
+    let place = Place::new().variable("DGATE_ADMIN_API", &server.url());
+    (
+        server,
+        place.variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE),
+    )
+}
+
+#[tokio::test]
+async fn large_backups_are_streamed_verified_and_restored_in_parts() {
+    let from = Process::start(json!({}));
+    apply(&from, everything()).await;
+    apply(
+        &from,
+        json!({"collections": [{"name": "big"}], "documents": documents(18, 1_000_000)}),
+    )
+    .await;
+    let place = client(&from).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    does(&place, &["export", "--with-secrets", "b.dgate"]);
+    let sealed = fs::read(place.path().join("b.dgate")).unwrap();
+    assert!(sealed.starts_with(b"dgate-backup.v2."));
+
+    // Damage near the end is found before anything is written.
+    let to = limited("2MiB");
+    let other = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    let (file, restore) = (other.path().join("b.dgate"), ["apply", "-f", "b.dgate"]);
+    let cut = &sealed[..sealed.len() - 32];
+    fs::write(&file, cut).unwrap();
+    fails(&other, &restore, 1, &["incomplete or damaged"]);
+    assert!(!has(&to, "collection/default/big").await);
+
+    fs::write(&file, &sealed).unwrap();
+    let applied = does(&other, &restore);
+    assert!(
+        applied.contains("+ document default/big/0017\n"),
+        "{applied}"
+    );
+    assert_eq!(read(&to).await, wanted());
+    let export = async |gateway: &Process| {
+        call(gateway.admin_addr(), "GET", "/api/v1/export", &[], None)
+            .await
+            .json()
+    };
+    let restored = export(&to).await;
+    assert_eq!(restored["documents"].as_array().unwrap().len(), 20);
+    assert!(restored == export(&from).await);
+
+    // A download that ends early without an error does not replace the last backup.
+    let (_server, place) = scripted(vec![(200, cut.to_vec())]);
+    place.write("old", "the last one");
+    fails(
+        &place,
+        &["export", "--with-secrets", "old"],
+        1,
+        &["incomplete"],
+    );
+    assert_eq!(fs::read(place.path().join("old")).unwrap(), b"the last one");
+}
+
+#[tokio::test]
+async fn backups_in_one_piece_are_restored_in_parts_above_max_body() {
+    let from = Process::start(json!({}));
+    apply(
+        &from,
+        json!({"collections": [{"name": "big"}], "documents": documents(150, 1000)}),
+    )
+    .await;
+    let body = Some(json!({"passphrase": PASSPHRASE}));
+    let sealed = call(from.admin_addr(), "POST", "/api/v1/backup", &[], body).await;
+    let to = limited("32KiB");
+    let place = client(&to).variable("DGATE_BACKUP_PASSPHRASE", PASSPHRASE);
+    place.write("b", &sealed.text());
+    let diff = does(&place, &["diff", "-f", "b"]);
+    assert!(diff.contains("+ data: xxx") && diff.ends_with("… and 50 more documents\n"));
+    assert!(!has(&to, "collection/default/big").await);
+    does(&place, &["apply", "-f", "b"]);
+    assert_eq!(does(&place, &["export"]), does(&client(&from), &["export"]));
+    let again = does(&place, &["apply", "-f", "b"]);
+    assert_eq!(again, "nothing to change, revision 1\n");
+}
+
+#[tokio::test]
+async fn large_files_are_checked_first_and_prune_as_one_change_does() {
+    let gateway = limited("32KiB");
+    apply(
+        &gateway,
+        json!({"collections": [{"name": "big"}, {"name": "unused"}]}),
+    )
+    .await;
+    let place = client(&gateway);
+    let mut bundle = json!({"namespaces": [{"name": "n"}], "documents": documents(100, 1000),
+        "collections": [{"namespace": "n", "name": "new", "schema": {"type": "integer"}}]});
+    let last = json!({"namespace": "n", "collection": "new", "id": "a", "data": "text"});
+    bundle["documents"][99] = last;
+    let command = ["apply", "--prune", "-f", "b.json"];
+    let text = format!("{bundle:#}");
+    place.write("b.json", &text);
+    let line = text.lines().position(|l| l.contains("\"text\"")).unwrap() + 1;
+    fails(
+        &place,
+        &command,
+        78,
+        &[&format!("b.json:{line}:"), "nothing was changed"],
+    );
+    bundle["documents"][99]["data"] = 1.into();
+    let mut twice = bundle.clone();
+    twice["documents"][98] = bundle["documents"][1].clone();
+    place.write("b.json", &twice.to_string());
+    fails(&place, &command, 78, &["appears twice"]);
+    assert!(!has(&gateway, "namespace/n").await);
+
+    place.write("b.json", &bundle.to_string());
+    does(&place, &command);
+    assert!(!has(&gateway, "collection/default/unused").await);
+    assert!(has(&gateway, "document/n/new/a").await);
+    assert!(has(&gateway, "document/default/big/0098").await);
+}
+
+#[test]
+fn repeats_a_part_after_a_leader_change_and_says_how_to_go_on_after_a_failure() {
+    let bundle = json!({"collections": [{"name": "big"}], "documents": documents(1500, 1)});
+    let sealed = dgate::store::seal::seal_with_passphrase(
+        PASSPHRASE.as_bytes(),
+        bundle.to_string().as_bytes(),
+    );
+    let good = || (200, br#"{"revision": 1, "changes": []}"#.to_vec());
+    let bad = |status, code| {
+        (
+            status,
+            json!({"code": code, "detail": code})
+                .to_string()
+                .into_bytes(),
+        )
+    };
+    let (server, place) = scripted(vec![
+        bad(413, "body_too_large"),
+        good(),
+        bad(503, "unconfirmed"),
+        bad(503, "no_quorum"),
+        good(),
+        bad(507, "storage_full"),
+    ]);
+    place.write("b", &sealed);
+    let says = [
+        "storage_full",
+        "1000 documents are applied",
+        "run the same command again",
+    ];
+    fails(&place, &["apply", "-f", "b"], 1, &says);
+    assert_eq!(server.received(2), server.received(4));
+}
