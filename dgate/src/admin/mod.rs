@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod credentials;
 mod export;
+mod increment;
 mod listener;
 mod logs;
 mod metrics;
@@ -415,6 +416,10 @@ fn router(shared: Shared) -> Router {
                 .put(resources::put_three)
                 .patch(resources::patch_three)
                 .delete(resources::delete_three),
+        )
+        .route(
+            "/{kind}/{namespace}/{collection}/{id}/increment",
+            post(increment::increment),
         )
         .fallback(async || Refusal::not_found("unknown endpoint").into_response())
         .method_not_allowed_fallback(async || {

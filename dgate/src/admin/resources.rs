@@ -21,6 +21,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::time::Duration;
 use time::OffsetDateTime;
 
 pub(super) type Answer = Result<Response, Refusal>;
@@ -30,6 +31,9 @@ pub(super) const MAX_LIMIT: usize = 1000;
 
 /// Maximum number of attempts to merge a patch if other writers change the resource at the same time.
 const PATCH_TRIES: usize = 16;
+
+/// How long the response to a deletion waits until the deleted documents have left the storage.
+const REMOVAL: Duration = Duration::from_secs(20);
 
 const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
 
@@ -44,7 +48,7 @@ fn kind(text: &str) -> Result<Kind, Refusal> {
 }
 
 /// The key for the parameters of a path.
-fn key(path: &[String]) -> Result<Key, Refusal> {
+pub(super) fn key(path: &[String]) -> Result<Key, Refusal> {
     match path {
         [kind_text, name] => match kind(kind_text)? {
             Kind::Namespace => Ok(Key::namespace(name)),
@@ -340,7 +344,11 @@ pub(super) fn body(
     })
 }
 
-fn conditions(shared: &Shared, key: &Key, headers: &HeaderMap) -> Result<Options, Refusal> {
+pub(super) fn conditions(
+    shared: &Shared,
+    key: &Key,
+    headers: &HeaderMap,
+) -> Result<Options, Refusal> {
     let mut options = Options::default();
     match IfMatch::read(headers)? {
         None => {}
@@ -365,7 +373,11 @@ fn conditions(shared: &Shared, key: &Key, headers: &HeaderMap) -> Result<Options
     Ok(options)
 }
 
-async fn commit(shared: &Shared, change: ChangeSet, options: Options) -> Result<Applied, Refusal> {
+pub(super) async fn commit(
+    shared: &Shared,
+    change: ChangeSet,
+    options: Options,
+) -> Result<Applied, Refusal> {
     let change = ChangeSet {
         author: author(),
         ..change
@@ -524,7 +536,14 @@ async fn delete(
         cascade: query.cascade,
         ..conditions(shared, &key, headers)?
     };
-    commit(shared, ChangeSet::delete(key), options).await?;
+    if commit(shared, ChangeSet::delete(key), options)
+        .await?
+        .unlisted
+    {
+        let ledger = shared.gateway.control().ledger().clone();
+        // The change is made, whatever happens here.
+        let _ = tokio::task::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;
+    }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

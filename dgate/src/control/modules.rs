@@ -6,7 +6,7 @@ use super::{
 };
 use crate::js::{self, Page, Query, SecretStore, StateStore, StoreError};
 use crate::ledger::MAX_DATA;
-use crate::resource::{self, Key, Kind, Spec, Visibility};
+use crate::resource::{self, Increment, Key, Kind, Spec, Visibility};
 use async_trait::async_trait;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,9 +73,7 @@ impl StateStore for Reached {
             let message = format!("data has {} bytes, more than {MAX_DATA}", data.len());
             return Err(StoreError::new("too_large", message));
         }
-        if let Some(detail) = resource::id_problem(id) {
-            return Err(StoreError::new("invalid", format!("the id {detail}")));
-        }
+        js::check_id(id)?;
         let json = serde_json::from_str(&data)
             .map_err(|e| StoreError::new("invalid", format!("data is not valid JSON: {e}")))?;
         let mut document = resource::Document::new(namespace, collection, id, json);
@@ -95,6 +93,25 @@ impl StateStore for Reached {
             data,
             version: applied.document.map_or(1, |written| written.version),
         })
+    }
+
+    async fn increment(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        increment: &Increment,
+    ) -> Result<i64, StoreError> {
+        self.known(namespace, collection)?;
+        js::check_id(id)?;
+        let key = Key::document(namespace, collection, id);
+        let options = Options {
+            increment: Some(Box::new((key, increment.clone()))),
+            ..Options::default()
+        };
+        let applied = self.write(ChangeSet::default(), options).await?;
+        let failed = || StoreError::new("unavailable", "the write failed");
+        applied.counter.ok_or_else(failed)
     }
 
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {

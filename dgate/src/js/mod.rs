@@ -51,6 +51,7 @@ pub(crate) use load::{InFile, beside, family, unnameable};
 pub use module::JsModule;
 #[cfg(feature = "cli")]
 pub(crate) use outside::{Outside, Said};
+pub(crate) use store::check_id;
 pub use store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
 };

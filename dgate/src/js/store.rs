@@ -1,8 +1,11 @@
 //! The traits of the stores for `dgate/state` and `dgate/secrets`, and their implementations in memory for gateways
 //! without storage.
 
+use crate::config::{Diagnostic, Node};
+use crate::resource::{Increment, id_problem};
 use async_trait::async_trait;
 use parking_lot::RwLock;
+use serde_json::Value as Json;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -60,6 +63,23 @@ impl StoreError {
             message: message.into(),
         }
     }
+
+    pub(super) fn invalid(errors: &[Diagnostic]) -> Self {
+        let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        Self::new("invalid", lines.join("\n"))
+    }
+}
+
+/// Checks the id of a document that is written.
+pub(crate) fn check_id(id: &str) -> Result<(), StoreError> {
+    id_problem(id).map_or(Ok(()), |problem| {
+        Err(StoreError::new("invalid", format!("the id {problem}")))
+    })
+}
+
+/// Reads the options of `increment`.
+pub(super) fn read_increment(options: &Json) -> Result<Increment, StoreError> {
+    Increment::read(&Node::from_json(options)).map_err(|errors| StoreError::invalid(&errors))
 }
 
 /// Stores documents by namespace, collection and id. Permissions are checked before.
@@ -82,6 +102,18 @@ pub trait StateStore: Send + Sync + 'static {
         if_version: Option<u64>,
         ttl: Option<Duration>,
     ) -> Result<Document, StoreError>;
+    /// Adds to a counter in one atomic step, and returns its new value. A missing document is created, and an existing
+    /// one keeps its expiry. By default, it fails with `unavailable`.
+    async fn increment(
+        &self,
+        _namespace: &str,
+        _collection: &str,
+        _id: &str,
+        _increment: &Increment,
+    ) -> Result<i64, StoreError> {
+        let message = "the store of this program does not implement `increment`";
+        Err(StoreError::new("unavailable", message))
+    }
     /// Deletes a document, if it exists.
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError>;
     /// Returns a page of documents.
@@ -131,6 +163,47 @@ fn place(namespace: &str, collection: &str, id: &str) -> Place {
     (namespace.to_owned(), collection.to_owned(), id.to_owned())
 }
 
+impl MemoryState {
+    /// Counts the bytes of a document that gets new data.
+    fn resize(&self, before: Option<&Entry>, data: &str) -> Result<(), StoreError> {
+        let before = before.map_or(0, |e| e.data.len());
+        let bytes = self.bytes.load(Relaxed) + data.len() - before.min(data.len());
+        if data.len() > before && bytes > CAPACITY {
+            return Err(StoreError::new(
+                "unavailable",
+                "the in-memory store is full",
+            ));
+        }
+        self.bytes.fetch_add(data.len(), Relaxed);
+        self.bytes.fetch_sub(before, Relaxed);
+        Ok(())
+    }
+
+    /// Like [`StateStore::increment`], if `check` accepts the new data.
+    pub(super) fn increment_if(
+        &self,
+        (namespace, collection, id): (&str, &str, &str),
+        increment: &Increment,
+        check: impl FnOnce(&Json) -> Result<(), StoreError>,
+    ) -> Result<i64, StoreError> {
+        let mut documents = self.documents.write();
+        let place = place(namespace, collection, id);
+        let known = documents.get(&place).filter(|e| e.lives());
+        let applied = increment.apply(known.map(|e| &*e.data));
+        let (data, value) = applied.map_err(|error| StoreError::invalid(&[error]))?;
+        check(&data)?;
+        let first_expiry = || Instant::now().checked_add(*increment.ttl?);
+        let entry = Entry {
+            data: data.to_string(),
+            version: known.map_or(0, |e| e.version) + 1,
+            expires: known.map_or_else(first_expiry, |e| e.expires),
+        };
+        self.resize(documents.get(&place), &entry.data)?;
+        documents.insert(place, entry);
+        Ok(value)
+    }
+}
+
 #[async_trait]
 impl StateStore for MemoryState {
     async fn get(
@@ -167,16 +240,7 @@ impl StateStore for MemoryState {
             let message = format!("{collection}/{id} is at version {version}, not {wanted}");
             return Err(StoreError::new("conflict", message));
         }
-        let before = documents.get(&place).map_or(0, |e| e.data.len());
-        let bytes = self.bytes.load(Relaxed) + data.len() - before.min(data.len());
-        if data.len() > before && bytes > CAPACITY {
-            return Err(StoreError::new(
-                "unavailable",
-                "the in-memory store is full",
-            ));
-        }
-        self.bytes.fetch_add(data.len(), Relaxed);
-        self.bytes.fetch_sub(before, Relaxed);
+        self.resize(documents.get(&place), &data)?;
         let entry = Entry {
             data: data.clone(),
             version: version + 1,
@@ -188,6 +252,16 @@ impl StateStore for MemoryState {
             data,
             version: version + 1,
         })
+    }
+
+    async fn increment(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        increment: &Increment,
+    ) -> Result<i64, StoreError> {
+        self.increment_if((namespace, collection, id), increment, |_| Ok(()))
     }
 
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {

@@ -2,7 +2,7 @@
 
 use super::documents::StoredDocument;
 use super::file::Declaration;
-use crate::resource::{Bundle, Document, Key, Kind, Spec, State};
+use crate::resource::{Bundle, Document, Increment, Key, Kind, Spec, State};
 use crate::snapshot::Warning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -118,6 +118,9 @@ pub struct Options {
     /// Starts or steers a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rollout: Option<Box<super::rollouts::Command>>,
+    /// Adds to the counter in this document.
+    #[serde(skip)]
+    pub(crate) increment: Option<Box<(Key, Increment)>>,
     /// The declarations of the configuration file, if the changeset comes from one.
     #[serde(skip)]
     pub(crate) declaration: Option<Declaration>,
@@ -128,7 +131,7 @@ pub struct Options {
 pub struct Applied {
     /// The current revision.
     pub revision: u64,
-    /// The changes.
+    /// The changes. Of the documents that are deleted with their collection, it lists a few hundred at most.
     pub changes: Vec<Change>,
     /// Resources that were not deleted because others need them, followed by warnings about the modules and
     /// certificates of the changeset.
@@ -139,6 +142,11 @@ pub struct Applied {
     pub(crate) state: Arc<State>,
     /// The document that was written last.
     pub(crate) document: Option<StoredDocument>,
+    /// The value of the counter after an increment.
+    #[cfg_attr(not(any(feature = "js", feature = "admin")), allow(dead_code))]
+    pub(crate) counter: Option<i64>,
+    /// Whether more documents were deleted than `changes` lists.
+    pub(crate) unlisted: bool,
 }
 
 /// One change.
@@ -182,6 +190,7 @@ impl Applied {
             .join(", ");
         match gone.len() {
             0 => None,
+            _ if self.unlisted => Some(format!("{named} and more")),
             n if n > NAMED => Some(format!("{named} and {} more", n - NAMED)),
             _ => Some(named),
         }

@@ -1,9 +1,9 @@
 //! Writes a changeset as one batch: resources, documents, its revision, and the counters.
 
-use super::documents::Writes;
 use super::record::Record;
 use super::revisions::Noted;
 use super::sources::Sources;
+use super::writes::Writes;
 use super::{
     Applied, Ledger, LedgerError, Planned, Rejection, Revision, Unreadable, layout, to_bytes,
 };
@@ -20,6 +20,7 @@ impl Ledger {
     /// Invalid documents, and errors of the store.
     pub(crate) fn commit(&self, planned: Planned) -> Result<Applied, Rejection> {
         let mut inner = self.inner.lock();
+        let turn = self.removal.turn()?;
         let Planned {
             entry,
             next,
@@ -52,6 +53,8 @@ impl Ledger {
             changes,
             state: after.clone(),
             document: writes.document(),
+            counter: writes.counter,
+            unlisted: !writes.marked.is_empty(),
             warnings: told,
             kept,
         };
@@ -111,13 +114,14 @@ impl Ledger {
         }
         self.write_rollouts(&mut batch, &before, &after);
         writes.write(&mut batch);
-        self.sweep(&mut batch, &writes, entry.at)?;
+        let mut marked = self.sweep(&mut batch, &writes, entry.at)?;
+        marked.extend(writes.marked);
         sources.write(&mut batch)?;
         batch.put(layout::META, to_bytes(&meta));
         if let Some(position) = entry.position {
             batch.put(layout::POSITION, position);
         }
-        self.store.write(batch)?;
+        turn.write(batch, marked, index)?;
         // Removes the validators of deleted and changed collections.
         inner.validators.retain(|key, (made_of, _)| {
             after.get(key).is_some_and(|now| Arc::ptr_eq(now, made_of))

@@ -7,7 +7,7 @@ use super::change::{ChangeSet, Op, Options};
 use super::file::Declaration;
 use super::{Unreadable, layout};
 use crate::config::Node;
-use crate::resource::{FileDigest, Key, Kind, Spec};
+use crate::resource::{FileDigest, Increment, Key, Kind, Spec};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -42,6 +42,8 @@ struct Written {
     options: Options,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     file: Option<WrittenFile>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    increment: Option<(String, Increment)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -69,11 +71,14 @@ struct WrittenFile {
 
 impl Entry {
     /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
-    pub(crate) const KINDS: &str = "c";
+    pub(crate) const KINDS: &str = "ci";
 
     /// The letter of its kind. An entry needs a new letter if the previous release would apply it differently.
     pub(crate) fn kind(&self) -> char {
-        'c'
+        match self.options.increment {
+            Some(_) => 'i',
+            None => 'c',
+        }
     }
 
     /// An entry with the current time.
@@ -124,6 +129,7 @@ impl Entry {
                 .collect(),
             dropped: file.dropped.iter().map(text_of).collect(),
         });
+        let increment = self.options.increment.as_deref();
         super::to_bytes(&Written {
             version: VERSION,
             at: self.at,
@@ -132,6 +138,7 @@ impl Entry {
             ops: ops.collect(),
             options: self.options.clone(),
             file,
+            increment: increment.map(|(key, increment)| (text_of(key), increment.clone())),
         })
     }
 
@@ -174,6 +181,9 @@ impl Entry {
             })
         };
         let mut options = written.options;
+        if let Some((text, increment)) = written.increment {
+            options.increment = Some(Box::new((key(&text)?, increment)));
+        }
         if let Some(file) = written.file {
             let declares = file
                 .declares

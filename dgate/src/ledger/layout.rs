@@ -16,6 +16,8 @@ pub(super) const FILE: &str = "file/";
 pub(super) const HAD_FILE: &[u8] = b"had_file";
 /// The position in the log of a cluster.
 pub(super) const POSITION: &[u8] = b"position";
+/// The marks of deleted documents that this node has not removed yet. Other nodes have no copy.
+pub(super) const REMOVALS: &str = "removal/";
 pub(super) const ROLLOUTS: &str = "rollout/";
 pub(super) const SOURCES: &str = "source/";
 const SOURCE_RECORDS: &str = "source_records/";
@@ -123,6 +125,11 @@ pub(super) fn document_key(text: &[u8]) -> Option<Key> {
     let text = std::str::from_utf8(text).ok()?.strip_prefix(DOCUMENTS)?;
     let mut parts = text.splitn(3, '\0');
     Some(Key::document(parts.next()?, parts.next()?, parts.next()?))
+}
+
+/// The mark for the key of a document, or for a prefix of such keys.
+pub(super) fn removal(documents: &[u8]) -> Vec<u8> {
+    [REMOVALS.as_bytes(), documents].concat()
 }
 
 /// Marks a document as expiring at this time, in milliseconds since 1970.

@@ -17,10 +17,13 @@ mod plan;
 mod record;
 mod referrers;
 mod rejection;
+mod removal;
 mod revisions;
 pub(crate) mod rollouts;
 mod sources;
+mod sweep;
 mod transfer;
+mod writes;
 
 pub use change::{Applied, Change, ChangeSet, Op, Options};
 pub(crate) use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
@@ -41,6 +44,7 @@ use jsonschema::Validator;
 use layout::{META, RESOURCES};
 use parking_lot::Mutex;
 use record::{FORMAT, Meta, Record};
+use removal::Removal;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
@@ -59,6 +63,7 @@ pub struct Ledger {
     /// Number of stored revisions.
     history: u64,
     inner: Mutex<Inner>,
+    removal: Removal,
     /// Set once in a cluster.
     log: OnceLock<Arc<dyn Log>>,
     /// The committed state. It may not be durable yet. It changes only under the lock.
@@ -77,6 +82,9 @@ struct Inner {
 
 /// Called for each key and value. An error ends the scan.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), LedgerError>;
+
+/// Like [`Visit`], and `false` ends the scan too.
+type VisitWhile<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, LedgerError>;
 
 /// The keys of the entries in the log of a cluster, before their numbers.
 pub(crate) const CLUSTER_LOG: &[u8] = b"raft/log/";
@@ -149,6 +157,7 @@ impl Ledger {
             return Err(LedgerError::Format { found: meta.format });
         }
         let ledger = Self {
+            removal: Removal::load(store.clone())?,
             store,
             codec,
             history: history.max(1),
@@ -167,6 +176,7 @@ impl Ledger {
         let state = Arc::new(ledger.load()?);
         ledger.published.store(state.clone());
         ledger.committed.store(state);
+        ledger.removal.wake();
         Ok(ledger)
     }
 
@@ -389,12 +399,25 @@ impl Ledger {
     /// Visits all keys with a prefix.
     fn scan(&self, prefix: &[u8], visit: Visit<'_>) -> Result<(), LedgerError> {
         let end = layout::end_of(prefix);
-        let mut failed = None;
-        self.store.scan(prefix, Some(&end), &mut |key, value| {
-            visit(key, value).map_err(|e| failed = Some(e)).is_ok()
-        })?;
-        failed.map_or(Ok(()), Err)
+        scan(&*self.store, prefix, &end, &mut |key, value| {
+            visit(key, value).map(|()| true)
+        })
     }
+}
+
+/// Visits the keys from `from` to `end` (exclusive).
+fn scan(
+    store: &dyn Store,
+    from: &[u8],
+    end: &[u8],
+    visit: VisitWhile<'_>,
+) -> Result<(), LedgerError> {
+    let mut go_on = Ok(true);
+    store.scan(from, Some(end), &mut |key, value| {
+        go_on = visit(key, value);
+        matches!(go_on, Ok(true))
+    })?;
+    go_on.map(drop)
 }
 
 fn to_bytes<T: serde::Serialize>(value: &T) -> Vec<u8> {

@@ -1,5 +1,8 @@
 //! Tests of documents: versions, schemas, expiry, and deletion of their parents.
 
+mod counters;
+mod removal;
+
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

@@ -112,6 +112,11 @@ const ROLLOUTS: [Param; 3] = [
     PAGE[0],
     PAGE[1],
 ];
+const BACKUP: [Param; 1] = [(
+    "stream",
+    "boolean",
+    "Send a backup above 16 MiB as a binary stream, with bounded memory.",
+)];
 const EXPORT: [Param; 3] = [
     ("namespace", "string", "Only this namespace."),
     ("format", "string", "`json` or `yaml`."),
@@ -246,6 +251,15 @@ pub(super) fn calls() -> Vec<Call> {
     let object = || as_json(json!({"type": "object"}));
     let items = || as_json(page(json!({"type": "object"})));
     all.extend([
+        call("post", "/api/v1/document/{namespace}/{collection}/{id}/increment", "increment_document", "Add to a counter in one atomic step")
+            .body(as_text(reference("Increment")))
+            .gives(200, as_json(json!({
+                "type": "object",
+                "required": ["namespace", "collection", "id", "data", "version", "value"],
+                "description": "The fields of the document, and `value`.",
+                "properties": {"value": {"type": "integer", "description": "The new value of the counter."}},
+            })))
+            .refuses(WRITE),
         call("post", "/api/v1/apply", "apply", "Apply a bundle as one change")
             .query(&APPLY)
             .body(as_text(reference("Bundle")))
@@ -275,8 +289,9 @@ pub(super) fn calls() -> Vec<Call> {
         .gives(200, object())
         .refuses(&[400, 403, 404, 409, 422, 503]),
         call("post", "/api/v1/backup", "backup", "Create an encrypted backup, with sensitive fields")
+            .query(&BACKUP)
             .body(as_json(reference("Backup")))
-            .gives(200, json!({"text/plain": {"schema": {"type": "string"}}}))
+            .gives(200, json!({"text/plain": {"schema": {"type": "string"}}, "application/octet-stream": {}}))
             .refuses(&[400, 403, 413, 422, 503]),
         call("get", "/api/v1/revision", "list_revisions", "List revisions, newest first")
             .query(&PAGE)

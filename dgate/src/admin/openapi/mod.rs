@@ -139,7 +139,8 @@ fn operation(call: Call) -> Value {
         "responses": responses,
     });
     if let Some(content) = call.body {
-        operation["requestBody"] = json!({"required": true, "content": content});
+        operation["requestBody"] =
+            json!({"required": !call.path.ends_with("/increment"), "content": content});
     }
     if call.open {
         operation["security"] = json!([]);

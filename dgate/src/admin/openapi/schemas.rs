@@ -1,12 +1,15 @@
 //! The components: the JSON Schemas of the kinds, and of all other responses.
 
 use super::{component, names, reference};
-use crate::resource::{Consumer, Kind, READ_ONLY};
+use crate::config::schema_of;
+use crate::resource::{Consumer, Increment, Kind, READ_ONLY};
 use serde_json::{Map, Value, json};
 
 /// All components.
 pub(super) fn schemas() -> Value {
     let mut all = Map::new();
+    let increment = hoisted(&schema_of::<Increment>(), "Increment", &mut all);
+    all.insert("Increment".to_owned(), increment);
     let mut lists = Map::new();
     for kind in Kind::ALL {
         let name = component(kind);

@@ -28,6 +28,10 @@ class Collection {
     return shown(await placed(native.statePut(this.#name, String(id), json, if_version, ttl)));
   }
 
+  async increment(id, options = {}) {
+    return await placed(native.stateIncrement(this.#name, String(id), JSON.stringify(options)));
+  }
+
   async delete(id) { await placed(native.stateDelete(this.#name, String(id))); }
 
   async list({ prefix, limit, cursor } = {}) {

@@ -2,9 +2,8 @@
 
 use crate::js::call::Call;
 use crate::js::operation::{Fail, Outcome};
-use crate::js::store::{Document, Query, StoreError};
+use crate::js::store::{Document, Query, StoreError, check_id, read_increment};
 use crate::js::vm::vm;
-use crate::resource::id_problem;
 use rquickjs::function::{Func, Opt};
 use rquickjs::{Ctx, Object, Promise, Result, Value};
 use serde_json::json;
@@ -20,6 +19,7 @@ const LARGEST: usize = 1024 * 1024;
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("stateGet", Func::from(get))?;
     native.set("statePut", Func::from(put))?;
+    native.set("stateIncrement", Func::from(increment))?;
     native.set("stateDelete", Func::from(delete))?;
     native.set("stateList", Func::from(list))
 }
@@ -124,9 +124,7 @@ fn put<'js>(
             let message = format!("data has {} bytes, more than {LARGEST}", data.len());
             return Err(StoreError::new("too_large", message));
         }
-        if let Some(problem) = id_problem(&id) {
-            return Err(StoreError::new("invalid", format!("the id {problem}")));
-        }
+        check_id(&id)?;
         let if_version = if_version.map(version).transpose()?;
         let state = &call.module.services.state;
         let stored = state
@@ -147,6 +145,19 @@ fn version(number: f64) -> std::result::Result<u64, StoreError> {
             Err(StoreError::new("invalid", message))
         }
     }
+}
+
+fn increment(ctx: Ctx<'_>, name: String, id: String, options: String) -> Result<Promise<'_>> {
+    run(&ctx, |call| async move {
+        let at = Reach::of(&call, &name)?.writable()?;
+        check_id(&id)?;
+        let increment = read_increment(&serde_json::from_str(&options).unwrap_or_default())?;
+        let state = &call.module.services.state;
+        let value = state
+            .increment(&at.namespace, &at.collection, &id, &increment)
+            .await?;
+        Ok(json_outcome(&value.into()))
+    })
 }
 
 fn delete(ctx: Ctx<'_>, name: String, id: String) -> Result<Promise<'_>> {

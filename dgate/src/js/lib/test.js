@@ -309,6 +309,9 @@ class Documents {
     if (JSON.stringify(data) === undefined) throw new TypeError("a value without a JSON form cannot be stored");
     return this.#ask("put", { id: String(id), data, if_version, ttl });
   }
+  async increment(id, options = {}) {
+    return this.#ask("increment", { id: String(id), options });
+  }
   async delete(id) {
     await this.#ask("delete", { id: String(id) });
   }

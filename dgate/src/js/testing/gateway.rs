@@ -3,9 +3,11 @@
 use super::{Owner, Plan, Serve, World};
 use crate::config::{Node, validate};
 use crate::js::outside::{Outside, Said};
+use crate::js::store::read_increment;
 use crate::js::{
     Document, Engine, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,
 };
+use crate::resource::Increment;
 use async_trait::async_trait;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Request, Response};
@@ -106,6 +108,13 @@ impl Gateway {
                     .put(namespace, &collection, &id, data, version, ttl);
                 put.await.map(shown)
             }
+            "increment" => {
+                let increment = read_increment(&asked["options"])?;
+                let value = self
+                    .state
+                    .increment(namespace, &collection, &id, &increment);
+                value.await.map(Value::from)
+            }
             "delete" => {
                 self.state.delete(namespace, &collection, &id).await?;
                 Ok(Value::Null)
@@ -186,6 +195,16 @@ struct Declared {
     ttl: Option<Duration>,
 }
 
+impl Declared {
+    fn check(&self, data: &Value) -> Result<(), StoreError> {
+        let schema = self.schema.as_ref();
+        match schema.map(|schema| validate(&Node::from_json(data), schema)) {
+            Some(found) if !found.is_empty() => Err(StoreError::invalid(&found)),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Collections {
     fn new(options: &Value) -> Self {
         let one = |item: &Value| {
@@ -240,19 +259,32 @@ impl StateStore for Collections {
         ttl: Option<Duration>,
     ) -> Result<Document, StoreError> {
         let declared = self.find(collection)?;
-        if let Some(schema) = &declared.schema {
+        if declared.schema.is_some() {
             let value: Value = serde_json::from_str(&data)
                 .map_err(|e| StoreError::new("invalid", e.to_string()))?;
-            let found = validate(&Node::from_json(&value), schema);
-            if !found.is_empty() {
-                let lines: Vec<_> = found.iter().map(ToString::to_string).collect();
-                return Err(StoreError::new("invalid", lines.join("\n")));
-            }
+            declared.check(&value)?;
         }
         let ttl = ttl.or(declared.ttl);
         self.documents
             .put(namespace, collection, id, data, if_version, ttl)
             .await
+    }
+
+    async fn increment(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        increment: &Increment,
+    ) -> Result<i64, StoreError> {
+        let declared = self.find(collection)?;
+        let increment = Increment {
+            ttl: increment.ttl.or(declared.ttl.map(Into::into)),
+            ..increment.clone()
+        };
+        let place = (namespace, collection, id);
+        self.documents
+            .increment_if(place, &increment, |data| declared.check(data))
     }
 
     async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
@@ -298,6 +330,10 @@ impl StateStore for Nothing {
         _: Option<u64>,
         _: Option<Duration>,
     ) -> Result<Document, StoreError> {
+        nothing()
+    }
+
+    async fn increment(&self, _: &str, _: &str, _: &str, _: &Increment) -> Result<i64, StoreError> {
         nothing()
     }
 

@@ -254,6 +254,15 @@ declare module "dgate/state" {
     ttl?: Duration;
   }
 
+  export interface IncrementOptions {
+    /** The integer to add, which may be negative. Default 1. */
+    by?: number;
+    /** The field of the data that is the counter. By default, the data itself is the counter. */
+    field?: string;
+    /** Time until the document expires, if this call creates it. Default: the `ttl` of the collection. */
+    ttl?: Duration;
+  }
+
   export interface ListOptions {
     /** Only ids with this prefix. */
     prefix?: string;
@@ -280,6 +289,11 @@ declare module "dgate/state" {
     get(id: string, options?: { consistent?: boolean }): Promise<Document<T> | null>;
     /** Creates or replaces a document, and returns it. `data` must match the schema of the collection. */
     put(id: string, data: T, options?: PutOptions): Promise<Document<T>>;
+    /**
+     * Adds to a counter in one atomic step, and returns its new value. It never fails with "conflict". A missing
+     * document or field counts as 0, and an existing document keeps its expiry.
+     */
+    increment(id: string, options?: IncrementOptions): Promise<number>;
     /** Deletes a document, if it exists. */
     delete(id: string): Promise<void>;
     list(options?: ListOptions): Promise<Page<T>>;
@@ -292,7 +306,8 @@ declare module "dgate/state" {
 
   /**
    * - "conflict": the document has another version than `if_version`
-   * - "invalid": the data does not match the schema, or the id or `if_version` is invalid
+   * - "invalid": the data does not match the schema, the id or an option is invalid, or a counter is not an integer or
+   *   overflows
    * - "not_found": the collection does not exist
    * - "forbidden": missing permission, or a private or read-only collection of another namespace
    * - "too_large": the document is too large

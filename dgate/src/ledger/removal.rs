@@ -1,0 +1,304 @@
+//! Removes many documents with bounded memory and disk space.
+//!
+//! A commit deletes at most one [`Portion`] of a collection, or of the expired documents. For the rest, it stores a
+//! *mark* in the same batch: a prefix or a single key, with the number of the changeset. The documents there that
+//! earlier changesets wrote are *dead*. Nobody sees them, so the deletion is atomic, and a new collection with the same
+//! name is empty at once. A thread removes dead documents in small batches, and each mark with its last document. After
+//! a restart it continues.
+//!
+//! Marks belong to one node. The result of a changeset never depends on how far the removal is.
+
+use super::record::{DocumentHead, DocumentRecord, millis};
+use super::{Inner, Ledger, LedgerError, Unreadable, layout};
+use crate::resource::Key;
+use crate::store::{Batch, Store, StoreError};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// Maximum number of marks. Above it, commits help with the removal.
+const MAX_MARKS: usize = 4096;
+
+/// The pause after a failed batch, for example on a full disk.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Counts the documents that one batch deletes. A deletion makes the store rewrite the neighbours of a document, so it
+/// needs memory and disk space in proportion to the data, and not to the keys.
+#[derive(Default)]
+pub(super) struct Portion {
+    documents: usize,
+    bytes: usize,
+}
+
+impl Portion {
+    pub(super) fn add(&mut self, record: &[u8]) {
+        self.documents += 1;
+        self.bytes += record.len();
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.documents >= 512 || self.bytes >= 512 << 10
+    }
+}
+
+struct Mark {
+    /// The changeset that deleted the documents.
+    index: u64,
+    /// The key at which the removal continues.
+    next: Vec<u8>,
+}
+
+/// The marks by their prefix, which ends with `NUL`, or by the key of their document.
+#[derive(Default)]
+pub(super) struct Marks(BTreeMap<Vec<u8>, Mark>);
+
+impl Marks {
+    /// The last changeset that has deleted the document at this key, if it is marked.
+    pub(super) fn deleted_by(&self, at: &[u8]) -> Option<u64> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let prefixes = memchr::memchr_iter(0, at).map(|end| &at[..=end]);
+        let marks = prefixes.chain([at]).filter_map(|key| self.0.get(key));
+        marks.map(|mark| mark.index).max()
+    }
+
+    /// Whether the document at this key is dead.
+    pub(super) fn hide(&self, at: &[u8], head: &DocumentHead) -> bool {
+        self.deleted_by(at)
+            .is_some_and(|index| head.revision < index)
+    }
+}
+
+/// The marks of a store, and the thread that removes their documents.
+pub(super) struct Removal {
+    shared: Arc<Shared>,
+    /// Starts with the first mark.
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+struct Shared {
+    store: Arc<dyn Store>,
+    /// Held by a commit, and for each batch of the removal. Otherwise a batch could delete a document that was written
+    /// after it was read.
+    turn: Mutex<()>,
+    /// Readers hold it while they read documents, so that marks and documents belong together.
+    marks: RwLock<Marks>,
+    stop: AtomicBool,
+}
+
+/// The right to write documents.
+pub(super) struct Turn<'a> {
+    removal: &'a Removal,
+    _held: MutexGuard<'a, ()>,
+}
+
+impl Removal {
+    /// Reads the marks of a store.
+    pub(super) fn load(store: Arc<dyn Store>) -> Result<Self, LedgerError> {
+        let (mut found, prefix) = (Vec::new(), layout::REMOVALS.as_bytes());
+        store.scan(prefix, Some(&layout::end_of(prefix)), &mut |key, value| {
+            found.push((key[prefix.len()..].to_vec(), <[u8; 8]>::try_from(value)));
+            true
+        })?;
+        let mut marks = Marks::default();
+        for (at, index) in found {
+            let index = index.map_err(|e| Unreadable::new("mark of deleted documents", e))?;
+            let (index, next) = (u64::from_be_bytes(index), at.clone());
+            marks.0.insert(at, Mark { index, next });
+        }
+        Ok(Self {
+            shared: Arc::new(Shared {
+                store,
+                turn: Mutex::default(),
+                marks: RwLock::new(marks),
+                stop: AtomicBool::new(false),
+            }),
+            thread: Mutex::default(),
+        })
+    }
+
+    /// The marks. A thread must not ask again while it holds them.
+    pub(super) fn marks(&self) -> RwLockReadGuard<'_, Marks> {
+        self.shared.marks.read()
+    }
+
+    /// Pauses the removal for a commit.
+    pub(super) fn turn(&self) -> Result<Turn<'_>, LedgerError> {
+        while self.marks().0.len() > MAX_MARKS {
+            self.shared.step()?;
+        }
+        Ok(Turn {
+            removal: self,
+            _held: self.shared.turn.lock(),
+        })
+    }
+
+    /// Lets the thread remove the dead documents, if there are any.
+    pub(super) fn wake(&self) {
+        if self.marks().0.is_empty() {
+            return;
+        }
+        let mut running = self.thread.lock();
+        if let Some(running) = &*running {
+            return running.thread().unpark();
+        }
+        let (shared, builder) = (self.shared.clone(), thread::Builder::new());
+        match builder
+            .name("dgate-removal".into())
+            .spawn(move || shared.run())
+        {
+            Ok(started) => *running = Some(started),
+            // The next mark tries again.
+            Err(error) => tracing::warn!(%error, "cannot start to remove deleted documents"),
+        }
+    }
+}
+
+impl Drop for Removal {
+    /// Waits for the current batch, so that the store is released together with the ledger.
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Relaxed);
+        if let Some(running) = self.thread.get_mut().take() {
+            running.thread().unpark();
+            let _ = running.join();
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Writes the batch of changeset `index`, with marks for these prefixes and keys.
+    pub(super) fn write(
+        self,
+        mut batch: Batch,
+        marked: Vec<Vec<u8>>,
+        index: u64,
+    ) -> Result<(), StoreError> {
+        let shared = &self.removal.shared;
+        if marked.is_empty() {
+            return shared.store.write(batch);
+        }
+        for at in &marked {
+            batch.put(layout::removal(at), index.to_be_bytes());
+        }
+        let mut marks = shared.marks.write();
+        shared.store.write(batch)?;
+        for at in marked {
+            let next = at.clone();
+            marks.0.insert(at, Mark { index, next });
+        }
+        drop(marks);
+        self.removal.wake();
+        Ok(())
+    }
+}
+
+impl Shared {
+    fn run(&self) {
+        let mut warned = false;
+        while !self.stop.load(Relaxed) {
+            match self.step() {
+                Ok(true) => warned = false,
+                Ok(false) => thread::park(),
+                Err(LedgerError::Store(StoreError::Closed)) => return,
+                Err(error) => {
+                    if !std::mem::replace(&mut warned, true) {
+                        tracing::warn!(%error, "the removal of deleted documents is paused");
+                    }
+                    thread::park_timeout(PAUSE);
+                }
+            }
+        }
+    }
+
+    /// Removes one portion of dead documents. Returns false if there was no mark.
+    fn step(&self) -> Result<bool, LedgerError> {
+        let turn = self.turn.lock();
+        let (mut batch, mut portion) = (Batch::new(), Portion::default());
+        let mut progress = Vec::new();
+        for (at, mark) in &self.marks.read().0 {
+            let next = self.collect(at, mark, &mut batch, &mut portion)?;
+            if next.is_none() {
+                batch.delete(layout::removal(at));
+            }
+            progress.push((at.clone(), next));
+            if portion.is_full() {
+                break;
+            }
+        }
+        if progress.is_empty() {
+            return Ok(false);
+        }
+        self.store.write(batch)?;
+        let mut marks = self.marks.write();
+        for (at, next) in progress {
+            match (next, marks.0.get_mut(&at)) {
+                (Some(next), Some(mark)) => mark.next = next,
+                _ => drop(marks.0.remove(&at)),
+            }
+        }
+        drop(marks);
+        MutexGuard::unlock_fair(turn);
+        // Without a sync, the store would join many small batches to a large one, and could not reuse their space.
+        self.store.sync()?;
+        Ok(true)
+    }
+
+    /// Adds the dead documents of a mark to a batch. Returns where to continue if the portion is full.
+    fn collect(
+        &self,
+        marked: &[u8],
+        mark: &Mark,
+        batch: &mut Batch,
+        portion: &mut Portion,
+    ) -> Result<Option<Vec<u8>>, LedgerError> {
+        let end = match marked.last() {
+            Some(0) => layout::end_of(marked),
+            _ => [marked, &[0]].concat(),
+        };
+        let mut next = None;
+        super::scan(&*self.store, &mark.next, &end, &mut |at, bytes| {
+            if portion.is_full() {
+                next = Some(at.to_vec());
+                return Ok(false);
+            }
+            portion.add(bytes);
+            if let Some(key) = layout::document_key(at) {
+                let head = DocumentRecord::read_head(&key, bytes)?.head;
+                if head.revision < mark.index {
+                    delete(batch, &key, &head);
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(next)
+    }
+}
+
+/// Deletes a document with the record of its expiry.
+pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
+    batch.delete(layout::document(key));
+    if let Some(at) = head.expires_at {
+        batch.delete(layout::expiry(millis(at), key));
+    }
+}
+
+impl Ledger {
+    /// Removes all dead documents. Until the caller releases the lock, the store has only documents of the state.
+    #[allow(dead_code, reason = "for copies of the state")]
+    pub(super) fn settle(&self, _: &mut Inner) -> Result<(), LedgerError> {
+        while self.removal.shared.step()? {}
+        Ok(())
+    }
+
+    /// Removes dead documents for at most this time, while other writers go on. The thread does the rest, and reports
+    /// errors. Blocks.
+    #[cfg(feature = "admin")]
+    pub(crate) fn remove_deleted(&self, within: Duration) {
+        let deadline = std::time::Instant::now() + within;
+        while std::time::Instant::now() < deadline && self.removal.shared.step().unwrap_or(false) {}
+    }
+}

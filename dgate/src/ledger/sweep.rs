@@ -1,0 +1,89 @@
+//! Each commit deletes some of the expired documents.
+//!
+//! Which ones must be the same on all nodes of a cluster: the time of a later entry may be earlier, and a document that
+//! only some nodes still have would then count there.
+
+use super::record::{DocumentRecord, millis};
+use super::removal::{self, Portion};
+use super::writes::Written;
+use super::{Ledger, LedgerError, layout};
+use crate::store::Batch;
+use time::OffsetDateTime;
+
+/// Maximum number of expired documents that each commit deletes.
+const SWEPT: usize = 256;
+
+impl Ledger {
+    /// Deletes expired documents in a batch. Returns the keys of those that do not fit in, which need a mark.
+    pub(super) fn sweep(
+        &self,
+        batch: &mut Batch,
+        writes: &Written,
+        now: OffsetDateTime,
+    ) -> Result<Vec<Vec<u8>>, LedgerError> {
+        let mut due = self.due(now)?;
+        while self.remove_dead(&due)? {
+            due = self.due(now)?;
+        }
+        let (mut portion, mut marked) = (Portion::default(), Vec::new());
+        for at in due {
+            if let Some(key) = layout::expiring(&at) {
+                // The write itself deletes the old expiry of its document.
+                if writes.contains(&key) {
+                    continue;
+                }
+                let document = layout::document(&key);
+                if portion.is_full() {
+                    marked.push(document);
+                } else {
+                    portion.add(&self.store.get(&document)?.unwrap_or_default());
+                    batch.delete(document);
+                }
+            }
+            batch.delete(at);
+        }
+        Ok(marked)
+    }
+
+    /// The first records of expiries before a time.
+    fn due(&self, now: OffsetDateTime) -> Result<Vec<Vec<u8>>, LedgerError> {
+        let (from, end) = layout::expiries_until(millis(now).saturating_sub(1));
+        let mut due = Vec::new();
+        self.store.scan(&from, Some(&end), &mut |at, _| {
+            due.push(at.to_vec());
+            due.len() < SWEPT
+        })?;
+        Ok(due)
+    }
+
+    /// Removes one portion of the dead documents among the due ones, because other nodes may have removed them already
+    /// and do not count them. Returns false if there are none.
+    fn remove_dead(&self, due: &[Vec<u8>]) -> Result<bool, LedgerError> {
+        let marks = self.removal.marks();
+        let (mut batch, mut portion) = (Batch::new(), Portion::default());
+        for (expiry, key) in due
+            .iter()
+            .filter_map(|at| Some((at, layout::expiring(at)?)))
+        {
+            let at = layout::document(&key);
+            if !portion.is_full()
+                && marks.deleted_by(&at).is_some()
+                && let Some(bytes) = self.store.get(&at)?
+            {
+                let head = DocumentRecord::read_head(&key, &bytes)?.head;
+                if marks.hide(&at, &head) {
+                    portion.add(&bytes);
+                    removal::delete(&mut batch, &key, &head);
+                    batch.delete(expiry.as_slice());
+                }
+            }
+        }
+        drop(marks);
+        if batch.is_empty() {
+            return Ok(false);
+        }
+        self.store.write(batch)?;
+        self.store.sync()?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,362 @@
+//! The operations of a changeset on documents: their checks, and their part of the batch.
+
+use super::change::NAMED;
+use super::documents::{MAX_DATA, StoredDocument};
+use super::plan::{DocumentOp, Emptied, precondition_on};
+use super::record::{DocumentHead, DocumentRecord, millis};
+use super::removal::Portion;
+use super::{Change, Ledger, Options, Rejection, layout};
+use crate::config::{Diagnostic, join, shortened};
+use crate::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
+use crate::store::Batch;
+use jsonschema::Validator;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use time::OffsetDateTime;
+
+/// A document before and after a changeset.
+type Versions = (Option<DocumentRecord>, Option<DocumentRecord>);
+
+/// What a changeset does to documents.
+#[derive(Default)]
+pub(super) struct Written {
+    documents: BTreeMap<Key, Versions>,
+    /// The prefixes of deleted namespaces and collections with more documents than one batch deletes.
+    pub(super) marked: Vec<Vec<u8>>,
+    /// The value of the counter after an increment.
+    pub(super) counter: Option<i64>,
+}
+
+/// Applies the operations of a changeset to documents.
+pub(super) struct Writes<'a> {
+    ledger: &'a Ledger,
+    validators: &'a mut HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+    /// The state after the changeset.
+    state: &'a State,
+    now: OffsetDateTime,
+    index: u64,
+    written: Written,
+    errors: Vec<Diagnostic>,
+}
+
+impl<'a> Writes<'a> {
+    pub(super) fn new(
+        ledger: &'a Ledger,
+        validators: &'a mut HashMap<Key, (Arc<Stored>, Option<Arc<Validator>>)>,
+        state: &'a State,
+        now: OffsetDateTime,
+        index: u64,
+    ) -> Self {
+        Self {
+            ledger,
+            validators,
+            state,
+            now,
+            index,
+            written: Written::default(),
+            errors: Vec::new(),
+        }
+    }
+
+    pub(super) fn all(
+        mut self,
+        ops: Vec<DocumentOp>,
+        emptied: &[Emptied],
+        options: &Options,
+    ) -> Result<Written, Rejection> {
+        for op in ops {
+            match op {
+                DocumentOp::Put {
+                    document,
+                    pointer,
+                    always,
+                } => self.put(*document, &pointer, always, options)?,
+                DocumentOp::Delete(key) => self.delete(key, options)?,
+            }
+        }
+        if let Some((key, increment)) = options.increment.as_deref() {
+            self.increment(key, increment, options)?;
+        }
+        if !self.errors.is_empty() {
+            return Err(Rejection::Invalid(self.errors));
+        }
+        let mut portion = Portion::default();
+        for emptied in emptied {
+            self.empty(emptied, &mut portion)?;
+        }
+        Ok(self.written)
+    }
+
+    /// The stored document, and the current one after earlier operations. The latter is `None` if it has expired or is
+    /// dead.
+    fn known(&self, key: &Key) -> Result<Versions, Rejection> {
+        if let Some(known) = self.written.documents.get(key) {
+            return Ok(known.clone());
+        }
+        let Some((stored, lives)) = self.ledger.document_record(key, self.now)? else {
+            return Ok((None, None));
+        };
+        let lives = lives.then(|| stored.clone());
+        Ok((Some(stored), lives))
+    }
+
+    fn put(
+        &mut self,
+        document: Document,
+        pointer: &str,
+        always: bool,
+        options: &Options,
+    ) -> Result<(), Rejection> {
+        let key = Key::document(&document.namespace, &document.collection, &document.id);
+        if !always && document.expires_at.is_some_and(|at| at <= self.now) {
+            // An export that is applied later may contain documents that have expired since then.
+            return Ok(());
+        }
+        let (stored, lives) = self.known(&key)?;
+        precondition_on(
+            &key,
+            lives.as_ref().map(|known| known.head.version),
+            options,
+        )?;
+        let data = document.data.to_string();
+        let same = lives.as_ref().is_some_and(|known| {
+            let expires = document.expires_at;
+            known.data == data && (expires.is_none() || expires == known.head.expires_at)
+        });
+        // Unchanged documents are not validated: the schema may have changed after they were written.
+        if same && !always {
+            return Ok(());
+        }
+        let Some(ttl) = self.check(&document, &data, pointer, options) else {
+            return Ok(());
+        };
+        let expires_at = document.expires_at.or_else(|| self.after(ttl?));
+        self.store(key, (stored, lives), data, expires_at, options);
+        Ok(())
+    }
+
+    /// Adds to a counter. Only a new document gets an expiry, so that steady increments do not extend a time window.
+    fn increment(
+        &mut self,
+        key: &Key,
+        increment: &Increment,
+        options: &Options,
+    ) -> Result<(), Rejection> {
+        let (stored, lives) = self.known(key)?;
+        precondition_on(key, lives.as_ref().map(|known| known.head.version), options)?;
+        let (data, value) = increment
+            .apply(lives.as_ref().map(|known| &*known.data))
+            .map_err(|error| Rejection::Invalid(vec![error]))?;
+        let (collection, id) = key.place();
+        let document = Document::new(&*key.namespace, collection, id, data);
+        let data = document.data.to_string();
+        let Some(ttl) = self.check(&document, &data, "", options) else {
+            return Ok(());
+        };
+        let expires_at = match &lives {
+            Some(known) => known.head.expires_at,
+            None => (increment.ttl.map(Into::into).or(ttl)).and_then(|ttl| self.after(ttl)),
+        };
+        self.store(key.clone(), (stored, lives), data, expires_at, options);
+        self.written.counter = Some(value);
+        Ok(())
+    }
+
+    fn after(&self, ttl: Duration) -> Option<OffsetDateTime> {
+        self.now.checked_add(ttl.try_into().ok()?)
+    }
+
+    /// Notes the next version of a document.
+    fn store(
+        &mut self,
+        key: Key,
+        (stored, lives): Versions,
+        data: String,
+        expires_at: Option<OffsetDateTime>,
+        options: &Options,
+    ) {
+        let declared = options
+            .declaration
+            .as_ref()
+            .and_then(|d| d.declares.get(&key));
+        let file = declared
+            .or_else(|| lives.as_ref()?.head.file.as_ref())
+            .cloned();
+        let head = DocumentHead {
+            version: lives.as_ref().map_or(0, |known| known.head.version) + 1,
+            revision: self.index,
+            created_at: lives.map_or(self.now, |known| known.head.created_at),
+            updated_at: self.now,
+            expires_at,
+            file,
+        };
+        let record = DocumentRecord { head, data };
+        self.written.documents.insert(key, (stored, Some(record)));
+    }
+
+    /// Validates a document. Returns the `ttl` of its collection, or records the errors.
+    fn check(
+        &mut self,
+        document: &Document,
+        data: &str,
+        pointer: &str,
+        options: &Options,
+    ) -> Option<Option<Duration>> {
+        let mut wrong = |steps: &str, detail: String| {
+            self.errors.push(Diagnostic {
+                pointer: format!("{pointer}{steps}"),
+                span: None,
+                // An error may repeat all the data, and there may be many errors.
+                detail: shortened(detail),
+                within: None,
+            });
+        };
+        let (namespace, name) = (&document.namespace, &document.collection);
+        let key = Key::new(Kind::Collection, &**namespace, &**name);
+        let Some(stored) = self.state.get(&key) else {
+            if self.state.get(&Key::namespace(namespace)).is_none() {
+                wrong(
+                    "/namespace",
+                    format!("namespace `{namespace}` does not exist"),
+                );
+            } else {
+                let detail =
+                    format!("collection `{name}` does not exist in namespace `{namespace}`");
+                wrong("/collection", detail);
+            }
+            return None;
+        };
+        let Spec::Collection(collection) = &stored.spec else {
+            return None;
+        };
+        if data.len() > MAX_DATA {
+            let detail = format!("data has {} bytes, more than {MAX_DATA}", data.len());
+            wrong("/data", detail);
+            return None;
+        }
+        if let Some(detail) = document.too_deep() {
+            wrong("/data", detail);
+            return None;
+        }
+        let ttl = collection.ttl.map(|ttl| ttl.get());
+        if options.bypass_document_validation {
+            return Some(ttl);
+        }
+        let known = self
+            .validators
+            .get(&key)
+            .filter(|(made_of, _)| Arc::ptr_eq(made_of, stored))
+            .map(|(_, validator)| validator.clone());
+        let validator = known.unwrap_or_else(|| {
+            // The schema was validated when the collection was written.
+            let made = collection.validator().unwrap_or_default().map(Arc::new);
+            self.validators.insert(key, (stored.clone(), made.clone()));
+            made
+        });
+        let mut fits = true;
+        for error in validator.iter().flat_map(|v| v.iter_errors(&document.data)) {
+            let steps = format!("{}{}", join("", "data"), error.instance_path().as_str());
+            wrong(&steps, format!("{error} (schema of collection `{name}`)"));
+            fits = false;
+        }
+        fits.then_some(ttl)
+    }
+
+    fn delete(&mut self, key: Key, options: &Options) -> Result<(), Rejection> {
+        let (stored, lives) = self.known(&key)?;
+        precondition_on(
+            &key,
+            lives.as_ref().map(|known| known.head.version),
+            options,
+        )?;
+        if lives.is_none() {
+            return Err(Rejection::NotFound(key));
+        }
+        self.written.documents.insert(key, (stored, None));
+        Ok(())
+    }
+
+    /// Deletes the documents of a deleted namespace or collection. Without `cascade`, they prevent the deletion.
+    fn empty(&mut self, emptied: &Emptied, portion: &mut Portion) -> Result<(), Rejection> {
+        let gone = &emptied.key;
+        let collection = (gone.kind == Kind::Collection).then_some(&*gone.name);
+        let prefix = layout::documents(Some(&gone.namespace), collection);
+        let (mut deleted, mut living, mut more) = (Vec::new(), Vec::new(), false);
+        let end = layout::end_of(&prefix);
+        self.ledger
+            .scan_documents(&prefix, &end, &mut |key, record, bytes| {
+                if self.written.documents.contains_key(&key) {
+                    return Ok(true);
+                }
+                if !emptied.cascade && record.lives(self.now) {
+                    living.push(key);
+                } else if portion.is_full() {
+                    more = true;
+                } else {
+                    portion.add(bytes);
+                    deleted.push((key, (Some(record), None)));
+                }
+                Ok(match emptied.cascade {
+                    true => !more,
+                    false => living.len() <= NAMED,
+                })
+            })?;
+        if !living.is_empty() {
+            return Err(Rejection::Referenced {
+                key: gone.clone(),
+                by: living,
+            });
+        }
+        self.written.documents.extend(deleted);
+        self.written.marked.extend(more.then_some(prefix));
+        Ok(())
+    }
+}
+
+impl Written {
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        self.documents.contains_key(key)
+    }
+
+    /// The changes in key order.
+    pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
+        self.documents.iter().filter_map(|(key, (before, after))| {
+            let op = match (before, after) {
+                (None, Some(_)) => "create",
+                // An expired document counts as missing.
+                (Some(_), Some(new)) if new.head.version == 1 => "create",
+                (Some(_), Some(_)) => "update",
+                (Some(_), None) => "delete",
+                (None, None) => return None,
+            };
+            let key = key.clone();
+            Some(Change { op, key })
+        })
+    }
+
+    /// The last written document.
+    pub(super) fn document(&self) -> Option<StoredDocument> {
+        let (key, (_, after)) = self.documents.last_key_value()?;
+        Some(StoredDocument::of(key.clone(), after.clone()?))
+    }
+
+    pub(super) fn write(&self, batch: &mut Batch) {
+        for (key, (before, after)) in &self.documents {
+            let expires = |record: &Option<DocumentRecord>| {
+                let at = record.as_ref()?.head.expires_at?;
+                Some(layout::expiry(millis(at), key))
+            };
+            if let Some(at) = expires(before) {
+                batch.delete(at);
+            }
+            match after {
+                Some(record) => batch.put(layout::document(key), record.write()),
+                None => batch.delete(layout::document(key)),
+            };
+            if let Some(at) = expires(after) {
+                batch.put(at, "");
+            }
+        }
+    }
+}

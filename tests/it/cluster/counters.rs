@@ -1,0 +1,26 @@
+//! Counters that several nodes increment at the same time.
+
+use super::*;
+use futures_util::future::join_all;
+
+#[tokio::test]
+async fn increments_on_all_nodes_count_once() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    change(&first, "collection/default/hits", json!({})).await;
+    let second = learner(&first, &free_address()).await;
+    let nodes = [&first, &second];
+    let path = "document/default/hits/all/increment";
+    let body = || Some(json!({"field": "n", "by": 2, "ttl": "1h"}));
+    let answers = join_all((0..20).map(|n| ask(nodes[n % 2], "POST", path, body()))).await;
+    let value = |answer: &Reply| {
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        answer.json()["value"].as_i64().unwrap()
+    };
+    let mut values: Vec<_> = answers.iter().map(value).collect();
+    values.sort_unstable();
+    assert_eq!(values, Vec::from_iter((2..=40).step_by(2)));
+    let path = "document/default/hits/all?consistent=true";
+    let stored = insist(&second, "GET", path, None).await.json();
+    assert_eq!(stored["data"], json!({"n": 40}));
+    assert_eq!(stored, insist(&first, "GET", path, None).await.json());
+}

@@ -1,0 +1,166 @@
+//! Tests of `increment` in the Admin API, in modules, and in the tests of modules.
+
+use dgate_tests::client::get;
+use dgate_tests::process::Place;
+use futures_util::future::join_all;
+
+use super::*;
+
+const INCREMENT: &str = "document/default/col/d/increment";
+const MAX: i64 = (1 << 53) - 1;
+
+async fn add(admin: SocketAddr, body: Value) -> Value {
+    ask(admin, "POST", INCREMENT, Some(body), 200).await
+}
+
+#[tokio::test]
+async fn increments_create_documents_and_fields() {
+    let gateway = gateway(json!({}));
+    let admin = gateway.admin_addr();
+    assert_eq!(ask(admin, "POST", INCREMENT, None, 200).await["value"], 1);
+    let second = add(admin, json!({"by": -5})).await;
+    assert_eq!(
+        [&second["value"], &second["data"], &second["version"]],
+        [-4, -4, 2]
+    );
+    ask(admin, "DELETE", DOC, None, 204).await;
+    assert_eq!(
+        add(admin, json!({"field": "a"})).await["data"],
+        json!({"a": 1})
+    );
+    ask(
+        admin,
+        "PUT",
+        DOC,
+        Some(json!({"data": {"a": 2.0, "url": "x"}})),
+        200,
+    )
+    .await;
+    assert_eq!(add(admin, json!({"field": "a", "by": 3})).await["value"], 5);
+    let last = add(admin, json!({"field": "b.c"})).await;
+    assert_eq!(last["data"], json!({"a": 5, "b.c": 1, "url": "x"}));
+    // With `If-Match`, a repeated request does not count twice.
+    let (path, tag) = (
+        format!("/api/v1/{INCREMENT}"),
+        format!("\"{}\"", last["version"]),
+    );
+    for status in [200, 412] {
+        let body = Some(json!({"field": "a"}));
+        let answer = call(admin, "POST", &path, &[("If-Match", &tag)], body).await;
+        assert_eq!(answer.status, status);
+    }
+    assert_eq!(ask(admin, "GET", DOC, None, 200).await["data"]["a"], 6);
+}
+
+#[tokio::test]
+async fn rejected_increments_say_why_and_change_nothing() {
+    let gateway = gateway(json!({"schema": {"properties": {"stock": {"minimum": 0}}}}));
+    let admin = gateway.admin_addr();
+    for (data, body, pointer, says) in [
+        (json!("7"), json!({}), "/data", "is a string"),
+        (json!(1.5), json!({}), "/data", "is 1.5"),
+        (json!(null), json!({}), "/data", "is null"),
+        (json!({"n": 1}), json!({}), "/data", "`field`"),
+        (json!(1), json!({"field": "n"}), "/data", "omit `field`"),
+        (
+            json!({"n": []}),
+            json!({"field": "n"}),
+            "/data/n",
+            "an array",
+        ),
+        (json!(MAX), json!({}), "/data", "overflows"),
+        (json!(-MAX), json!({"by": -1}), "/data", "overflows"),
+        (
+            json!(MAX + 2),
+            json!({"by": -9}),
+            "/data",
+            "must be an integer between",
+        ),
+        (json!(1), json!({"by": i64::MAX}), "/by", "between"),
+        (json!(1), json!({"by": 0.5}), "/by", "integer"),
+        (json!(1), json!({"ttl": "0s"}), "/ttl", "1ms"),
+        (json!(1), json!({"amount": 2}), "/amount", "unknown field"),
+        (
+            json!({"stock": 1}),
+            json!({"field": "stock", "by": -2}),
+            "/data/stock",
+            "schema",
+        ),
+    ] {
+        let before = put_if(admin, ("X-Test", "1"), data).await.json();
+        let refused = ask(admin, "POST", INCREMENT, Some(body), 422).await;
+        assert_eq!(pointers(&refused), [pointer], "{refused}");
+        assert!(refused.to_string().contains(says), "{refused}");
+        assert_eq!(ask(admin, "GET", DOC, None, 200).await, before);
+    }
+    for (path, pointer) in [("none/d", "/collection"), ("col/a%00b", "/id")] {
+        let path = format!("document/default/{path}/increment");
+        assert_eq!(
+            pointers(&ask(admin, "POST", &path, None, 422).await),
+            [pointer]
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_the_first_increment_sets_the_expiry() {
+    let gateway = gateway(json!({"ttl": "1h"}));
+    let admin = gateway.admin_addr();
+    let first = add(admin, json!({})).await;
+    assert!(first["expires_at"].is_string(), "{first}");
+    for body in [json!({}), json!({"ttl": "2h"}), json!({"ttl": "1ms"})] {
+        assert_eq!(add(admin, body).await["expires_at"], first["expires_at"]);
+    }
+}
+
+#[tokio::test]
+async fn an_expired_counter_starts_again_with_a_new_expiry() {
+    let gateway = gateway(json!({}));
+    let admin = gateway.admin_addr();
+    add(admin, json!({"by": 7, "ttl": "20ms"})).await;
+    until(admin, DOC, 404).await;
+    let next = add(admin, json!({"ttl": "1h"})).await;
+    assert_eq!([&next["value"], &next["version"]], [1, 1]);
+    assert!(next["expires_at"].is_string(), "{next}");
+}
+
+const COUNTER: &str = "import { collection } from 'dgate/state';
+export const requestHandler = async () => Response.json(await collection('col').increment('d'));";
+
+#[tokio::test]
+async fn concurrent_increments_all_count_once_and_survive_a_kill() {
+    let process = stored(
+        json!({"collections": [{"name": "col"}], "modules": [{"name": "m", "source": COUNTER}],
+        "routes": [{"name": "r", "paths": ["/**"], "modules": ["m"]}]}),
+    );
+    let one = async |n: i64| match n % 2 {
+        0 => get(process.addr(), "/").await.json(),
+        _ => add(process.admin_addr(), json!({})).await["value"].take(),
+    };
+    let values = join_all((0..40).map(one)).await;
+    let mut values: Vec<_> = values.iter().map(|v| v.as_i64().unwrap()).collect();
+    values.sort_unstable();
+    assert_eq!(values, Vec::from_iter(1..=40));
+    let process = crate::control::again(process.kill());
+    assert_eq!(add(process.admin_addr(), json!({})).await["value"], 41);
+}
+
+#[test]
+fn tests_of_modules_have_counters() {
+    let test = r#"import { expect, gateway, test } from "dgate/test";
+test("counts", async () => {
+  const gw = gateway({ modules: ["./counter"], collections: [{ name: "col", schema: { maximum: 10 } }] });
+  const col = gw.collection("col");
+  expect(await (await gw.fetch("/")).json()).toBe(1);
+  expect(await col.increment("d", { by: 9 })).toBe(10);
+  for (const options of [{}, { by: NaN }, { by: -0.5 }, -1, { field: "n" }]) {
+    expect(await col.increment("d", options).catch((error) => error.code)).toBe("invalid");
+  }
+  expect(await col.get("d")).toEqual({ id: "d", data: 10, version: 2 });
+  expect(await col.increment("e", { field: "n", by: -2, ttl: "1h" })).toBe(-2);
+});
+"#;
+    let place = Place::new().file("counter.ts", COUNTER);
+    let done = place.file("counter.test.ts", test).run(&["module", "test"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+}

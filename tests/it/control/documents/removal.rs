@@ -1,0 +1,227 @@
+//! Tests of deleting many documents: small batches, and the same results however far their removal is.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::UNIX_EPOCH;
+
+use dgate::config::Node;
+use dgate::control::{Applied, ChangeSet, Codec, Ledger, Options, Rejection};
+use dgate::resource::{Key, Kind, read_bundle};
+use dgate::store::{Batch, MemoryStore, Store, StoreError, Visit};
+use dgate_tests::client::{DEADLINE, poll_until};
+
+use super::*;
+
+/// Records how much data one batch deletes at most, and can have no room for the batches of the removal.
+#[derive(Default)]
+struct Watched {
+    store: MemoryStore,
+    largest: AtomicUsize,
+    stalled: AtomicBool,
+}
+
+impl Store for Watched {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.store.get(key)
+    }
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.store.scan(from, to, visit)
+    }
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
+        self.store.scan_back(from, to, visit)
+    }
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        if self.stalled.load(Relaxed) && std::thread::current().name() == Some("dgate-removal") {
+            let (path, free, needed) = ("/data".into(), 0, 1);
+            return Err(StoreError::Full { path, free, needed });
+        }
+        let deleted = batch.iter().filter(|(_, value)| value.is_none());
+        let bytes = deleted.map(|(key, _)| self.get(key).unwrap().map_or(0, |old| old.len()));
+        self.largest.fetch_max(bytes.sum(), Relaxed);
+        self.store.write(batch)
+    }
+    fn sync(&self) -> Result<(), StoreError> {
+        self.store.sync()
+    }
+    fn close(&self) -> Result<(), StoreError> {
+        self.store.close()
+    }
+}
+
+struct Copy(Arc<Watched>, Ledger);
+
+impl Copy {
+    fn open(store: Arc<Watched>) -> Self {
+        Self(
+            store.clone(),
+            Ledger::open(store, Codec::default(), 10).unwrap(),
+        )
+    }
+
+    /// Has `count` documents of 10 KB in `n/col`, which expire after a minute, and one in `n/col2`.
+    fn filled(count: usize, stalled: bool) -> Self {
+        let copy = Self::open(Arc::default());
+        copy.0.stalled.store(stalled, Relaxed);
+        copy.create(0);
+        let mut documents: Vec<_> = (0..count).map(|n| item("col", n)).collect();
+        documents.push(item("col2", 0));
+        copy.put(0, json!({"documents": documents}));
+        copy
+    }
+
+    fn create(&self, second: u64) {
+        let collections = json!([{"namespace": "n", "name": "col", "ttl": "1m"}, {"namespace": "n", "name": "col2"}]);
+        self.put(
+            second,
+            json!({"namespaces": [{"name": "n"}], "collections": collections}),
+        );
+    }
+
+    fn apply(
+        &self,
+        second: u64,
+        change: ChangeSet,
+        options: &Options,
+    ) -> Result<Applied, Rejection> {
+        let at = UNIX_EPOCH + Duration::from_secs(1_700_000_000 + second);
+        self.1
+            .apply(self.1.last_applied() + 1, at.into(), change, options)
+    }
+
+    fn put(&self, second: u64, bundle: Value) -> Applied {
+        let change = ChangeSet::bundle(read_bundle(&Node::from_json(&bundle)).unwrap());
+        self.apply(second, change, &Options::default()).unwrap()
+    }
+
+    fn delete(&self, second: u64, key: Key, cascade: bool) -> Result<Applied, Rejection> {
+        let mut options = Options::default();
+        options.cascade = cascade;
+        self.apply(second, ChangeSet::delete(key), &options)
+    }
+
+    fn keys(&self, prefix: &str) -> Vec<Vec<u8>> {
+        let mut keys = Vec::new();
+        let mut visit = |key: &[u8], _: &[u8]| {
+            keys.extend(key.starts_with(prefix.as_bytes()).then(|| key.to_vec()));
+            true
+        };
+        self.0.scan(b"", None, &mut visit).unwrap();
+        keys
+    }
+
+    async fn settled(&self) {
+        self.0.stalled.store(false, Relaxed);
+        poll_until(DEADLINE, "the removal", async || {
+            self.keys("removal/").is_empty()
+        })
+        .await;
+        let largest = self.0.largest.load(Relaxed);
+        assert!(largest < 1_200_000, "one batch deleted {largest} bytes");
+    }
+}
+
+fn item(collection: &str, n: usize) -> Value {
+    json!({"namespace": "n", "collection": collection, "id": format!("{n:03}"), "data": "x".repeat(10_000)})
+}
+
+fn collection() -> Key {
+    Key::new(Kind::Collection, "n", "col")
+}
+
+#[tokio::test]
+async fn deletes_collections_and_namespaces_in_small_batches() {
+    // Without `cascade`, the documents have expired.
+    for (second, key, cascade, left) in [
+        (1, collection(), true, 1),
+        (1, Key::namespace("n"), true, 0),
+        (100, collection(), false, 1),
+    ] {
+        let copy = Copy::filled(400, false);
+        let applied = copy.delete(second, key, cascade).unwrap();
+        assert!(applied.changes.len() < 100);
+        copy.settled().await;
+        assert_eq!(copy.keys("document/").len(), left);
+        assert!(copy.keys("expiry/").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_new_collection_is_empty_while_the_old_one_is_removed_and_after_a_restart() {
+    let copy = Copy::filled(200, true);
+    copy.delete(1, collection(), true).unwrap();
+    let Copy(store, ledger) = copy;
+    drop(ledger);
+    let copy = Copy::open(store);
+    assert!(copy.keys("document/").len() > 100);
+    copy.create(2);
+    let old = copy.delete(2, Key::document("n", "col", "198"), false);
+    assert!(matches!(old, Err(Rejection::NotFound(_))), "{old:?}");
+    copy.delete(2, collection(), false).unwrap();
+    copy.create(2);
+    // Neither the removal nor the old expiry deletes a new document with the same id and data.
+    let written = copy.put(30, json!({"documents": [item("col", 199)]}));
+    assert_eq!(written.changes[0].op, "create");
+    copy.settled().await;
+    copy.create(70);
+    assert_eq!(copy.keys("document/n\0col\0"), [b"document/n\0col\x00199"]);
+    assert_eq!(copy.keys("expiry/").len(), 1);
+}
+
+#[tokio::test]
+async fn sweeps_the_same_documents_however_far_the_removal_is() {
+    let (fast, slow) = (Copy::filled(300, false), Copy::filled(300, true));
+    for copy in [&fast, &slow] {
+        copy.delete(1, collection(), true).unwrap();
+    }
+    fast.settled().await;
+    for copy in [&fast, &slow] {
+        copy.create(2);
+        let documents: Vec<_> = (300..600).map(|n| item("col", n)).collect();
+        copy.put(2, json!({"documents": documents}));
+        copy.create(100);
+        // The next leader has an earlier time, at which the swept documents would not have expired.
+        let swept = copy.delete(30, Key::document("n", "col", "555"), false);
+        assert!(matches!(swept, Err(Rejection::NotFound(_))), "{swept:?}");
+        copy.delete(30, Key::document("n", "col", "556"), false)
+            .unwrap();
+        copy.settled().await;
+        assert_eq!(copy.keys("document/n\0col\0").len(), 43);
+    }
+    assert_eq!(fast.keys(""), slow.keys(""));
+}
+
+#[tokio::test]
+async fn readers_do_not_see_documents_that_wait_for_their_removal() {
+    let place = dgate_tests::process::Place::new();
+    let config = json!({"version": 1, "storage": {"path": "data"}, "proxy": {"listen": "127.0.0.1:0", "workers": 1},
+        "admin": {"listen": "127.0.0.1:0"}});
+    let process = place.file("dgate.yaml", &config.to_string()).serve(&[]);
+    let admin = process.admin_addr();
+    let resources =
+        json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "col"}]});
+    let mut bundle = resources.clone();
+    bundle["documents"] = (0..300).map(|n| item("col", n)).collect();
+    ask(admin, "POST", "apply", Some(bundle), 200).await;
+    let reader = async {
+        loop {
+            let page = ask(admin, "GET", "document?limit=1", None, 200).await;
+            match page["items"].get(0) {
+                Some(first) => assert_eq!(first["id"], "000"),
+                None => break,
+            }
+        }
+        ask(admin, "POST", "apply", Some(resources), 200).await;
+        ask(admin, "GET", "document/n/col/299", None, 404).await;
+    };
+    tokio::join!(
+        ask(admin, "DELETE", "namespace/n?cascade=true", None, 204),
+        reader
+    );
+    let line = process.wait_for_line("and more");
+    assert!(line.len() < 1000, "{line}");
+}
