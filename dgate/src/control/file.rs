@@ -2,11 +2,12 @@
 //!
 //! The digests of the last declarations are stored with the resources. A reload compares them and writes only what has
 //! changed in the file, so changes over the Admin API are kept. Resources that the file no longer declares are deleted,
-//! unless something else needs them.
+//! unless something else needs them. In a cluster, [`outdated`](super::outdated) holds back what an old file would undo.
 
+use super::outdated::{Outdated, Parts};
 use super::{Applied, ChangeSet, Control, LedgerError, Op, Options, Rejection};
 use crate::config::Node;
-use crate::ledger::{Declaration, Entry, FormerFile, Ledger, references, secrets};
+use crate::ledger::{Declaration, Entry, FileMark, FormerFile, Ledger, references, secrets};
 use crate::resource::{FileDigest, Key, Kind, READ_ONLY, Spec, State, read_bundle};
 use crate::snapshot::Globals;
 use serde_json::Value as Json;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The author of the revisions.
-const AUTHOR: &str = "config file";
+pub(super) const AUTHOR: &str = "config file";
 
 /// Maximum number of attempts if other writers change the state at the same time.
 const TRIES: usize = 8;
@@ -24,11 +25,12 @@ const TRIES: usize = 8;
 const NAMED: usize = 20;
 
 /// A resource in the file.
-struct Item {
-    spec: Spec,
+pub(super) struct Item {
+    pub(super) key: Key,
+    pub(super) spec: Spec,
     /// Its JSON pointer in the file.
     pointer: String,
-    digest: FileDigest,
+    pub(super) digest: FileDigest,
 }
 
 impl Control {
@@ -78,35 +80,49 @@ impl Control {
         dry_run: bool,
     ) -> Result<Applied, Rejection> {
         let read = read_bundle(bundle).map_err(Rejection::Invalid)?;
+        let items_for = |state: &State| -> Vec<Item> {
+            let item = |(spec, pointer): &(Spec, String)| Item {
+                key: spec.key(),
+                spec: spec.clone(),
+                pointer: pointer.clone(),
+                digest: digest(state, spec.key().kind, bundle.at(pointer)),
+            };
+            read.iter().map(item).collect()
+        };
+        let log = self.ledger.log();
+        if let Some(log) = log.filter(|log| log.has_state() && !dry_run) {
+            // A lagging state lacks the revisions that show a file to be outdated.
+            if *self.ledger.file() != list(&items_for(&self.committed())) {
+                log.catch_up()?;
+            } else if globals.is_none() && !read.is_empty() {
+                // The start with an unchanged file needs no majority. Only the warning depends on this.
+                let _ = log.catch_up();
+            }
+        }
         let mut tries = 1;
         loop {
             let current = self.committed();
-            let items = read.iter().map(|(spec, pointer)| Item {
-                spec: spec.clone(),
-                pointer: pointer.clone(),
-                digest: digest(&current, spec.key().kind, bundle.at(pointer)),
-            });
-            let items: Vec<_> = items.collect();
+            let items = items_for(&current);
             let former = self.ledger.former_file();
-            let (ops, dropped) = match &former {
-                None => self.edit(&current, &items, globals.as_ref())?,
-                Some(former) => {
-                    let same = former.digest == current.digest(&bundle.to_json().to_string());
-                    (
-                        if same {
-                            Vec::new()
-                        } else {
-                            self.after_upgrade(&current, &items)?
-                        },
-                        Vec::new(),
-                    )
-                }
+            let mut outdated = match log {
+                Some(_) if former.is_none() => self.outdated(&current, &items)?,
+                _ => Outdated::default(),
             };
-            let declares: BTreeMap<_, _> = items
-                .iter()
-                .map(|item| (item.spec.key(), item.digest.clone()))
-                .collect();
-            let declares = Arc::new(declares);
+            let (ops, dropped) = match &former {
+                None => self.edit(&current, &items, globals.as_ref(), &mut outdated)?,
+                Some(former) if former.digest == current.digest(&bundle.to_json().to_string()) => {
+                    (Vec::new(), Vec::new())
+                }
+                Some(_) => (self.after_upgrade(&current, &items)?, Vec::new()),
+            };
+            let declares = Arc::new(list(&items));
+            let mut declaration = Declaration {
+                declares: declares.clone(),
+                dropped,
+            };
+            if log.is_some() && former.is_none() {
+                declaration = self.edits(&current, declaration, &ops, &outdated)?;
+            }
             let change = ChangeSet {
                 ops,
                 author: AUTHOR.to_owned(),
@@ -116,23 +132,46 @@ impl Control {
                 dry_run,
                 // With many other writers, the last try takes the state as it is then.
                 expected_revision: (tries < TRIES).then_some(current.revision()),
-                declaration: Some(Declaration {
-                    declares: declares.clone(),
-                    dropped,
-                }),
+                declaration: Some(declaration),
                 ..Options::default()
             };
-            match self.apply_with(change, &options, globals.clone()) {
-                Err(Rejection::Revision { .. }) if tries < TRIES => tries += 1,
-                Ok(applied) => {
-                    if let (Some(former), false) = (former, dry_run) {
-                        name_undeclared(&self.committed(), &former, &declares);
-                    }
-                    return Ok(applied);
+            // In a cluster, the list of the file and the global settings belong to this node, and follow the change.
+            let proposes = log.is_some() && !dry_run;
+            let together = globals.clone().filter(|_| !proposes);
+            let mut applied = match self.apply_with(change, &options, together) {
+                Err(Rejection::Revision { .. }) if tries < TRIES => {
+                    tries += 1;
+                    continue;
                 }
-                refused => return refused,
+                result => result?,
+            };
+            applied.warnings.extend(outdated.warnings());
+            if let (Some(former), false) = (former, dry_run) {
+                name_undeclared(&self.committed(), &former, &declares);
             }
+            if proposes {
+                self.note_file(declares, applied.revision, &outdated)?;
+                globals.map_or(Ok(()), |globals| self.compile_with(globals))?;
+            }
+            return Ok(applied);
         }
+    }
+
+    /// Stores what the file of this cluster node declares, and when it changed.
+    fn note_file(
+        &self,
+        declares: Arc<BTreeMap<Key, FileDigest>>,
+        revision: u64,
+        outdated: &Outdated,
+    ) -> Result<(), LedgerError> {
+        outdated.log();
+        let changed = self.ledger.file() != declares;
+        self.ledger.set_file(declares)?;
+        if changed {
+            let current = outdated.is_current();
+            self.ledger.set_file_mark(FileMark { revision, current })?;
+        }
+        Ok(())
     }
 
     /// The changes since the last version of the file: the operations, and the resources that it no longer declares.
@@ -141,21 +180,17 @@ impl Control {
         current: &State,
         items: &[Item],
         globals: Option<&Globals>,
+        outdated: &mut Outdated,
     ) -> Result<(Vec<Op>, Vec<Key>), LedgerError> {
         let before = self.ledger.file();
-        // A node that joins a cluster has no list yet. The history shows what others have applied and deleted.
-        let deleted = match !items.is_empty() && self.ledger.is_new_to_files()? {
-            true => self.ledger.deleted_declarations(AUTHOR)?,
-            false => BTreeMap::new(),
-        };
         let (mut ops, mut gone) = (Vec::new(), BTreeMap::new());
         for item in items {
-            let key = item.spec.key();
-            let listed = before.get(&key);
+            let key = item.key.clone();
+            let (listed, held) = (before.get(&key), outdated.parts(&key));
             let unchanged = listed == Some(&item.digest);
             match self.found(current, &key)? {
-                // Deleted over the Admin API.
-                None if unchanged || deleted.get(&key) == Some(&item.digest) => {
+                // Deleted over the Admin API, or by a newer file.
+                None if unchanged || held.fields => {
                     gone.insert(key, item);
                 }
                 None => ops.push(item.put(item.spec.clone())),
@@ -163,7 +198,7 @@ impl Control {
                 Some(noted) => {
                     let stored = current.get(&key).map(|stored| &stored.spec);
                     let known: Vec<_> = noted.iter().chain(listed).collect();
-                    ops.extend(item.changed_since(&known, stored));
+                    ops.extend(item.changed_since(&known, held, stored));
                 }
             }
         }
@@ -175,6 +210,7 @@ impl Control {
         }
         while let Some(key) = needed.pop() {
             if let Some(item) = gone.remove(&key) {
+                outdated.release(&key);
                 needed.extend(references(&item.spec));
                 ops.push(item.put(item.spec.clone()));
             }
@@ -206,10 +242,23 @@ impl Control {
     /// The stored digest of a resource or document. `None` if it does not exist.
     fn found(&self, current: &State, key: &Key) -> Result<Option<Option<FileDigest>>, LedgerError> {
         if key.kind == Kind::Document {
-            return self.ledger.document_file(key, OffsetDateTime::now_utc());
+            // The second part of its digest belongs to `outdated`.
+            let own = |digest| FileDigest {
+                sensitive: None,
+                ..digest
+            };
+            return Ok(self.document_digest(key)?.map(|digest| digest.map(own)));
         }
         let stored = current.get(key).filter(|stored| stored.revision > 0);
         Ok(stored.map(|stored| stored.file.clone()))
+    }
+
+    /// The stored digest of a document. `None` if the document does not exist.
+    pub(super) fn document_digest(
+        &self,
+        key: &Key,
+    ) -> Result<Option<Option<FileDigest>>, LedgerError> {
+        self.ledger.document_file(key, OffsetDateTime::now_utc())
     }
 }
 
@@ -220,12 +269,18 @@ impl Item {
 
     /// Writes the resource if its declaration has changed. Credentials and the data of secrets are compared separately,
     /// so that an edit of a consumer's groups does not restore a key that was rotated. `known` has the declarations that
-    /// were applied last: by any node, and by this one.
-    fn changed_since(&self, known: &[&FileDigest], stored: Option<&Spec>) -> Option<Op> {
-        let fields = known.iter().all(|old| old.fields != self.digest.fields);
-        let sensitive = known
-            .iter()
-            .all(|old| old.sensitive != self.digest.sensitive);
+    /// were applied last: by any node, and by this one. The `held` parts are not written.
+    fn changed_since(
+        &self,
+        known: &[&FileDigest],
+        held: Parts,
+        stored: Option<&Spec>,
+    ) -> Option<Op> {
+        let fields = !held.fields && known.iter().all(|old| old.fields != self.digest.fields);
+        let sensitive = !held.sensitive
+            && known
+                .iter()
+                .all(|old| old.sensitive != self.digest.sensitive);
         let mut spec = self.spec.clone();
         match (fields, sensitive) {
             (false, false) => return None,
@@ -240,6 +295,16 @@ impl Item {
         }
         Some(self.put(spec))
     }
+}
+
+fn list(items: &[Item]) -> BTreeMap<Key, FileDigest> {
+    let listed = |item: &Item| (item.key.clone(), item.digest.clone());
+    items.iter().map(listed).collect()
+}
+
+/// The resources and documents that operations write.
+pub(super) fn written(ops: &[Op]) -> BTreeSet<Key> {
+    ops.iter().filter_map(of_put).map(Spec::key).collect()
 }
 
 fn of_put(op: &Op) -> Option<&Spec> {

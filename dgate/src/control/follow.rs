@@ -1,7 +1,7 @@
 //! Changes in a cluster. The leader compiles a change before it proposes it, and every node applies what the log contains.
 
 use super::{Applied, Control, Globals, Rejection, Stale, log, warn};
-use crate::ledger::{Declaration, Entry, Log};
+use crate::ledger::{Entry, Log};
 use crate::resource::State;
 use std::sync::Arc;
 
@@ -10,17 +10,9 @@ impl Control {
     pub(super) fn propose(
         &self,
         log: &Arc<dyn Log>,
-        mut entry: Entry,
+        entry: Entry,
         globals: Option<Globals>,
     ) -> Result<Applied, Rejection> {
-        let declares = entry
-            .options
-            .declaration
-            .as_ref()
-            .map(|file| file.declares.clone());
-        if let Some(file) = &mut entry.options.declaration {
-            self.keep_only_edits(file);
-        }
         let nothing = entry.change.ops.is_empty()
             && entry.options.rollout.is_none()
             && entry.options.declaration.as_ref().is_none_or(|file| {
@@ -35,37 +27,10 @@ impl Control {
             true => Applied::unchanged(self.committed()),
             false => log.propose(entry)?,
         };
-        if let Some(declares) = declares {
-            self.ledger.set_file(declares)?;
-        }
         if let Some(globals) = globals {
             self.compile_with(globals)?;
         }
         Ok(applied)
-    }
-
-    /// Reduces a declaration to the edits of this node's file. For the other parts, the file of another node may be
-    /// newer, so their replicated digests stay.
-    fn keep_only_edits(&self, file: &mut Declaration) {
-        let (listed, state) = (self.ledger.file(), self.committed());
-        Arc::make_mut(&mut file.declares).retain(|key, digest| {
-            let (Some(listed), Some(stored)) = (listed.get(key), state.get(key)) else {
-                return true;
-            };
-            let Some(noted) = &stored.file else {
-                return listed != digest;
-            };
-            if digest.fields == listed.fields {
-                digest.fields.clone_from(&noted.fields);
-            }
-            if digest.sensitive == listed.sensitive {
-                digest.sensitive.clone_from(&noted.sensitive);
-            }
-            true
-        });
-        // Without a digest, another node has dropped the resource already, and it belongs to the Admin API.
-        file.dropped
-            .retain(|key| state.get(key).is_some_and(|stored| stored.file.is_some()));
     }
 
     /// The token buckets of the plugins.
@@ -74,7 +39,7 @@ impl Control {
     }
 
     /// Compiles the committed state with other global settings, and activates it.
-    fn compile_with(&self, globals: Globals) -> Result<(), Rejection> {
+    pub(super) fn compile_with(&self, globals: Globals) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();
         let state = self.committed();
         if let Some(compiled) = writer.compile_state(&state, Some(globals))? {

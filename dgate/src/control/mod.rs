@@ -6,12 +6,13 @@
 //! 4. **Sync**: the change is on disk.
 //! 5. **Swap**: the new snapshot serves requests.
 //!
-//! The modules `file`, `rollback` and `rollout` only create the changeset.
+//! The modules `file`, `outdated`, `rollback` and `rollout` only create the changeset.
 
 mod file;
 mod follow;
 #[cfg(feature = "js")]
 mod modules;
+mod outdated;
 #[cfg(feature = "seal")]
 pub(crate) mod passwords;
 mod rollback;

@@ -17,6 +17,27 @@ pub(crate) struct Declaration {
     pub(crate) dropped: Vec<Key>,
 }
 
+/// The key of the [`FileMark`]. Other nodes have no copy.
+const MARK: &[u8] = b"file_mark";
+
+/// The last change of the configuration file of a cluster node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct FileMark {
+    /// The revision of the cluster after the file was applied.
+    pub(crate) revision: u64,
+    /// Whether the node had a file, and nothing in it was outdated.
+    pub(crate) current: bool,
+}
+
+/// What configuration files have declared for a resource, as far as the history reaches.
+#[derive(Debug, Default)]
+pub(crate) struct Declarations {
+    /// Each declaration with the last revision that has it, before or after its change. The oldest is first.
+    pub(crate) digests: Vec<(u64, FileDigest)>,
+    /// The last revision that created the resource, or 0.
+    pub(crate) created: u64,
+}
+
 /// The data that format 1 stored about a configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FormerFile {
@@ -32,10 +53,25 @@ impl Ledger {
         self.inner.lock().file.clone()
     }
 
-    /// Whether this is a node of a cluster whose configuration file has never declared anything.
-    pub(crate) fn is_new_to_files(&self) -> Result<bool, LedgerError> {
-        let empty = self.log().is_some() && self.file().is_empty();
-        Ok(empty && self.store.get(layout::HAD_FILE)?.is_none())
+    /// When the configuration file of this cluster node last changed.
+    pub(crate) fn file_mark(&self) -> Result<FileMark, LedgerError> {
+        if let Some(bytes) = self.store.get(MARK)? {
+            let unreadable = |error| Unreadable::new("mark of the configuration file", error);
+            return Ok(serde_json::from_slice(&bytes).map_err(unreadable)?);
+        }
+        // A single gateway and earlier releases store no mark, and their file counts as the newest one.
+        let had_file = !self.file().is_empty() || self.store.get(layout::HAD_FILE)?.is_some();
+        Ok(FileMark {
+            revision: if had_file { u64::MAX } else { 0 },
+            current: had_file,
+        })
+    }
+
+    pub(crate) fn set_file_mark(&self, mark: FileMark) -> Result<(), LedgerError> {
+        let mut batch = Batch::new();
+        batch.put(MARK, to_bytes(&mark));
+        self.store.write(batch)?;
+        Ok(self.store.sync()?)
     }
 
     /// Set until the configuration file is applied for the first time after an upgrade from format 1.

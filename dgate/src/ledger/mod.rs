@@ -29,7 +29,7 @@ pub use change::{Applied, Change, ChangeSet, Op, Options};
 pub(crate) use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
 pub(crate) use entry::Entry;
 pub use error::{LedgerError, Unreadable};
-pub(crate) use file::{Declaration, FormerFile};
+pub(crate) use file::{Declaration, Declarations, FileMark, FormerFile};
 pub(crate) use plan::Planned;
 pub use record::Codec;
 pub(crate) use referrers::{references, secrets};

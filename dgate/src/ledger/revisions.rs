@@ -2,8 +2,8 @@
 
 use super::record::Record;
 use super::sources::Sources;
-use super::{Change, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout, to_bytes};
-use crate::resource::{FileDigest, Key, Kind, Spec, State, rfc3339};
+use super::{Change, Declarations, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout, to_bytes};
+use crate::resource::{Key, Kind, Spec, State, rfc3339};
 use crate::store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -201,34 +201,31 @@ impl Ledger {
         })
     }
 
-    /// The digests of the resources from a configuration file that an author other than `file` has deleted, as far as
-    /// the history reaches.
-    pub(crate) fn deleted_declarations(
+    /// What configuration files have declared for these resources.
+    pub(crate) fn declarations(
         &self,
-        file: &str,
-    ) -> Result<BTreeMap<Key, FileDigest>, LedgerError> {
-        let mut last = BTreeMap::new();
-        self.visit_changes(
-            &layout::change(0, 0),
-            &layout::changes_end(),
-            &mut |id, record| {
-                let deleted = record.before.filter(|_| record.after.is_none());
-                match deleted.and_then(|before| before.file) {
-                    Some(digest) => last.insert(record.change.key, (id, digest)),
-                    None => last.remove(&record.change.key),
-                };
-            },
-        )?;
-        let mut deleted = BTreeMap::new();
-        for (key, (id, digest)) in last {
-            if self
-                .revision(id)?
-                .is_some_and(|revision| revision.author != file)
-            {
-                deleted.insert(key, digest);
-            }
+        keys: &BTreeSet<&Key>,
+    ) -> Result<BTreeMap<Key, Declarations>, LedgerError> {
+        let mut all = BTreeMap::<Key, Declarations>::new();
+        if keys.is_empty() {
+            return Ok(all);
         }
-        Ok(deleted)
+        let (from, end) = (layout::change(0, 0), layout::changes_end());
+        self.visit_changes(&from, &end, &mut |id, record| {
+            if !keys.contains(&record.change.key) {
+                return;
+            }
+            let found = all.entry(record.change.key).or_default();
+            if record.before.is_none() {
+                found.created = id;
+            }
+            let records = record.before.into_iter().chain(record.after);
+            for digest in records.filter_map(|record| record.file) {
+                found.digests.retain(|(_, known)| *known != digest);
+                found.digests.push((id, digest));
+            }
+        })?;
+        Ok(all)
     }
 
     /// Visits the changes of revisions in order. The callback must not call the store.

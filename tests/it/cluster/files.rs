@@ -112,6 +112,127 @@ async fn a_resource_that_returns_to_the_file_is_written() {
     assert_eq!(served(&first).await, "v1");
 }
 
+const WARNING: &str = "older than the state of the cluster";
+
+/// Version `n` of a file with a route, a key, a secret and a document. Only odd versions have the consumer `odd`.
+fn version(n: u32) -> Value {
+    let mut consumers =
+        vec![json!({"name": "ann", "credentials": [{"key": format!("key-number-{n}-of-ann")}]})];
+    if n % 2 == 1 {
+        consumers.push(json!({"name": "odd"}));
+    }
+    let mut guarded = route("${secret:word}");
+    guarded["tags"] = json!([format!("v{n}")]);
+    guarded["plugins"]
+        .as_array_mut()
+        .unwrap()
+        .insert(0, json!({"name": "key-auth"}));
+    json!({
+        "routes": [guarded], "consumers": consumers, "secrets": [{"name": "word", "data": format!("word {n}")}],
+        "collections": [{"name": "flags"}], "documents": [{"collection": "flags", "id": "n", "data": n}],
+    })
+}
+
+/// Everything is as [`version`] `n` declares it.
+async fn assert_version(node: &Process, n: u32) {
+    let route = insist(node, "GET", "route/default/r?consistent=true", None).await;
+    assert_eq!(route.json()["tags"], json!([format!("v{n}")]));
+    let key = format!("key-number-{n}-of-ann");
+    let served = call(node.addr(), "GET", "/", &[("apikey", &key)], None).await;
+    assert_eq!(served.text(), format!("word {n}"));
+    let document = ask(node, "GET", "document/default/flags/n", None).await;
+    assert_eq!(document.json()["data"], n);
+    let odd = ask(node, "GET", "consumer/default/odd", None).await;
+    assert_eq!(odd.status == 200, n % 2 == 1, "version {n}");
+}
+
+#[tokio::test]
+async fn a_new_node_with_older_files_only_warns() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    for n in 1..=4 {
+        declare(&first, version(n)).await;
+    }
+    let second = learner(&first, &free_address()).await;
+    for n in [2, 3, 1] {
+        declare(&second, version(n)).await;
+        assert_version(&second, 4).await;
+    }
+    let warning = second.wait_for_line(WARNING);
+    assert!(
+        warning.contains("default/ann") && !warning.contains("key-number"),
+        "{warning}"
+    );
+
+    // With the current file, it is a member like the others.
+    declare(&second, version(4)).await;
+    declare(&second, version(1)).await;
+    assert_version(&first, 1).await;
+    assert!(!first.output().contains(WARNING));
+}
+
+#[tokio::test]
+async fn a_new_node_with_a_newer_file_applies_it() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    declare(&first, version(2)).await;
+    let second = learner(&first, &free_address()).await;
+    declare(&second, version(3)).await;
+    assert_version(&first, 3).await;
+    assert!(!second.output().contains(WARNING));
+}
+
+#[tokio::test]
+async fn a_node_that_has_missed_deployments_undoes_none_of_them() {
+    // The file of the late node adds the consumer `odd` in one case, and removes it in the other.
+    for start in [1, 2] {
+        let (a, b) = pair(version(start)).await;
+        let place = b.kill();
+        declare(&a, version(start + 1)).await;
+        declare(&a, version(start + 2)).await;
+        // It starts with the state of its old file.
+        edit(&place, |config| config["resources"] = version(start + 1));
+        let b = place.serve(&[]);
+        b.wait_for_line(WARNING);
+        assert_version(&b, start + 2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_revert_works_in_any_order_of_nodes() {
+    let (a, b) = pair(version(1)).await;
+    for (n, order) in [
+        (2, [&a, &b]),
+        (1, [&b, &a]),
+        (2, [&a, &b]),
+        (3, [&b, &a]),
+        (4, [&a, &b]),
+        (1, [&a, &b]),
+    ] {
+        for node in order {
+            declare(node, version(n)).await;
+            assert_version(&b, n).await;
+        }
+    }
+    assert!(!a.output().contains(WARNING) && !b.output().contains(WARNING));
+}
+
+#[tokio::test]
+async fn an_old_file_does_not_restore_a_collection_for_its_documents() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let flags = json!({"collections": [{"name": "flags"}], "documents": [{"collection": "flags", "id": "n", "data": 1}]});
+    declare(&first, flags.clone()).await;
+    insist(
+        &first,
+        "DELETE",
+        "collection/default/flags?cascade=true",
+        None,
+    )
+    .await;
+    let second = learner(&first, &free_address()).await;
+    declare(&second, flags).await;
+    let found = ask(&second, "GET", "collection/default/flags", None).await;
+    assert_eq!(found.status, 404);
+}
+
 #[test]
 fn a_new_node_does_not_start_with_an_unknown_global_plugin() {
     let place = configured(Place::new(), 2, &free_address(), json!({}));

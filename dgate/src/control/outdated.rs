@@ -1,0 +1,290 @@
+//! Keeps an outdated configuration file of one node from undoing what newer files have changed in the cluster.
+//!
+//! Files have no age, so the history decides. A file may write any value that no file has declared before. It may
+//! restore a replaced value only if the previous file of the same node had the present value, and arrived after the
+//! replacement. That is true for a revert that is deployed to the members, and not for a new or a late node. A missing
+//! resource counts as a value too.
+//!
+//! The proposing node decides, and the entry has only the result. Nodes of every release therefore apply it alike.
+
+use super::file::{AUTHOR, Item};
+use super::{Control, LedgerError, Op};
+use crate::ledger::{Declaration, Declarations, FileMark};
+use crate::resource::{FileDigest, Key, Kind, State};
+use crate::snapshot::Warning;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Number of replaced declarations that a document remembers, and the length of the digest of each.
+const REMEMBERED: usize = 32;
+const SHORT: usize = 16;
+
+/// Maximum number of resources that the log record names.
+const NAMED: usize = 20;
+
+/// The parts of a declaration that must not be written.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Parts {
+    pub(super) fields: bool,
+    pub(super) sensitive: bool,
+}
+
+impl Parts {
+    const ALL: Self = Self {
+        fields: true,
+        sensitive: true,
+    };
+}
+
+/// What is outdated in a file. For a single gateway, nothing is.
+#[derive(Default)]
+pub(super) struct Outdated {
+    /// Declarations that are not written.
+    parts: BTreeMap<Key, Parts>,
+    /// Resources that are not deleted, although the file no longer declares them.
+    kept: BTreeSet<Key>,
+    /// The resources that get a warning.
+    named: BTreeSet<Key>,
+}
+
+/// The previous file of this node.
+struct Previous {
+    listed: Arc<BTreeMap<Key, FileDigest>>,
+    mark: FileMark,
+}
+
+impl Previous {
+    /// Whether the file arrived after this revision.
+    fn follows(&self, revision: u64) -> bool {
+        revision <= self.mark.revision
+    }
+
+    /// The parts of a declaration that would restore a replaced value without being a revert.
+    fn judge(&self, item: &Item, present: Option<&FileDigest>, history: &Declarations) -> Parts {
+        let listed = self.listed.get(&item.key);
+        let outdated = |same: fn(&FileDigest, &FileDigest) -> bool| {
+            let had_present = match (listed, present) {
+                (Some(listed), Some(present)) => same(listed, present),
+                // Files lack a resource both before it is added and after it is removed.
+                (None, None) => self.mark.current,
+                _ => false,
+            };
+            let mut earlier = history.digests.iter().rev();
+            let replaced = earlier.find(|(_, digest)| same(digest, &item.digest));
+            !present.is_some_and(|present| same(present, &item.digest))
+                && replaced.is_some_and(|(revision, _)| !(had_present && self.follows(*revision)))
+        };
+        Parts {
+            fields: outdated(|a, b| a.fields == b.fields),
+            sensitive: outdated(|a, b| a.sensitive == b.sensitive),
+        }
+    }
+}
+
+impl Control {
+    /// Compares the file of this node with the history. `current` must have all acknowledged changes.
+    pub(super) fn outdated(
+        &self,
+        current: &State,
+        items: &[Item],
+    ) -> Result<Outdated, LedgerError> {
+        let previous = Previous {
+            listed: self.ledger.file(),
+            mark: self.ledger.file_mark()?,
+        };
+        let present = |key: &Key| current.get(key).and_then(|stored| stored.file.as_ref());
+        let declared: BTreeSet<_> = items.iter().map(|item| &item.key).collect();
+        let dropped = (previous.listed.keys())
+            .filter(|key| !declared.contains(key) && present(key).is_some());
+        let (documents, resources): (Vec<_>, Vec<_>) =
+            (items.iter()).partition(|item| item.key.kind == Kind::Document);
+        let differing =
+            (resources.into_iter()).filter(|item| present(&item.key) != Some(&item.digest));
+        let keys = differing
+            .clone()
+            .map(|item| &item.key)
+            .chain(dropped.clone());
+        let histories = self.ledger.declarations(&keys.collect())?;
+
+        let mut outdated = Outdated::default();
+        for item in differing {
+            let Some(history) = histories.get(&item.key) else {
+                continue;
+            };
+            let parts = previous.judge(item, present(&item.key), history);
+            let warns = match current.get(&item.key).filter(|stored| stored.revision > 0) {
+                Some(stored) if parts.fields || parts.sensitive => stored.spec != item.spec,
+                None if parts.fields && parts.sensitive => {
+                    !self.was_deleted_by_api(item, history)?
+                }
+                _ => continue,
+            };
+            outdated.hold(&item.key, parts, warns);
+        }
+        for key in dropped {
+            let created = histories.get(key).map_or(0, |history| history.created);
+            if previous.listed.get(key) != present(key) || !previous.follows(created) {
+                outdated.kept.insert(key.clone());
+                outdated.named.insert(key.clone());
+            }
+        }
+        self.judge_documents(&previous, &documents, &mut outdated)?;
+        Ok(outdated)
+    }
+
+    /// Whether the Admin API has deleted this very declaration. The file is not outdated then.
+    fn was_deleted_by_api(&self, item: &Item, history: &Declarations) -> Result<bool, LedgerError> {
+        let last = history.digests.last();
+        let Some((id, _)) = last.filter(|(_, digest)| *digest == item.digest) else {
+            return Ok(false);
+        };
+        Ok((self.ledger.revision(*id)?).is_some_and(|revision| revision.author != AUTHOR))
+    }
+
+    /// Documents have no revisions. Each one remembers its replaced declarations instead: see [`with_replaced`].
+    fn judge_documents(
+        &self,
+        previous: &Previous,
+        documents: &[&Item],
+        outdated: &mut Outdated,
+    ) -> Result<(), LedgerError> {
+        let mut missing = Vec::new();
+        for item in documents {
+            let listed = previous.listed.get(&item.key);
+            match self.document_digest(&item.key)? {
+                None if listed != Some(&item.digest) => missing.push(&item.key),
+                Some(Some(present))
+                    if present.fields != item.digest.fields
+                        && replaced(&present)
+                            .any(|short| item.digest.fields.starts_with(short))
+                        && listed.is_none_or(|listed| listed.fields != present.fields) =>
+                {
+                    outdated.hold(&item.key, Parts::ALL, true);
+                }
+                _ => {}
+            }
+        }
+        // Nothing tells whether a missing document was deleted, so the rest of the file decides.
+        let refused = !outdated.is_current();
+        for key in missing {
+            let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
+            let deleted = outdated.parts.contains_key(&collection)
+                && self.committed().get(&collection).is_none()
+                && !previous.listed.contains_key(key);
+            if refused || deleted {
+                outdated.hold(key, Parts::ALL, refused);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reduces the declarations of a file to its edits. For the other parts, the file of another node may be newer, so
+    /// their replicated digests stay.
+    pub(super) fn edits(
+        &self,
+        current: &State,
+        file: Declaration,
+        ops: &[Op],
+        outdated: &Outdated,
+    ) -> Result<Declaration, LedgerError> {
+        let (list, written) = (self.ledger.file(), super::file::written(ops));
+        let mut declares = BTreeMap::new();
+        for (key, digest) in file.declares.iter() {
+            let (listed, held, mut digest) = (list.get(key), outdated.parts(key), digest.clone());
+            let stored = current.get(key);
+            match stored.and_then(|stored| stored.file.as_ref()) {
+                Some(present) => {
+                    if held.fields || listed.is_some_and(|old| old.fields == digest.fields) {
+                        digest.fields.clone_from(&present.fields);
+                    }
+                    if held.sensitive || listed.is_some_and(|old| old.sensitive == digest.sensitive)
+                    {
+                        digest.sensitive.clone_from(&present.sensitive);
+                    }
+                }
+                None if written.contains(key) && key.kind == Kind::Document => {
+                    digest = with_replaced(digest, self.document_digest(key)?.flatten());
+                }
+                None if written.contains(key) => {}
+                None => continue,
+            }
+            declares.insert(key.clone(), digest);
+        }
+        let mut dropped = file.dropped;
+        // Without a digest, another node has dropped the resource already, and it belongs to the Admin API.
+        dropped.retain(|key| current.get(key).is_some_and(|stored| stored.file.is_some()));
+        dropped.retain(|key| !outdated.kept.contains(key));
+        let declares = Arc::new(declares);
+        Ok(Declaration { declares, dropped })
+    }
+}
+
+impl Outdated {
+    fn hold(&mut self, key: &Key, parts: Parts, warns: bool) {
+        self.parts.insert(key.clone(), parts);
+        if warns {
+            self.named.insert(key.clone());
+        }
+    }
+
+    pub(super) fn parts(&self, key: &Key) -> Parts {
+        self.parts.get(key).copied().unwrap_or_default()
+    }
+
+    /// Takes back the decision about a deleted resource, because a new declaration needs it.
+    pub(super) fn release(&mut self, key: &Key) {
+        self.parts.remove(key);
+        self.named.remove(key);
+    }
+
+    /// Whether nothing in the file is known to be outdated.
+    pub(super) fn is_current(&self) -> bool {
+        self.named.is_empty()
+    }
+
+    /// One warning for each resource that was not changed.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = Warning> {
+        self.named.iter().map(|key| Warning {
+            key: key.clone(),
+            detail: "not changed, because a newer configuration file has replaced this declaration"
+                .to_owned(),
+        })
+    }
+
+    pub(super) fn log(&self) {
+        if self.is_current() {
+            return;
+        }
+        let named: Vec<_> = self.named.iter().take(NAMED).map(Key::to_string).collect();
+        tracing::warn!(
+            resources = self.named.len(),
+            named = named.join(", "),
+            "the configuration file of this node is older than the state of the cluster, so these resources were not \
+             restored or deleted: give this node the current file; to revert, deploy the older file to a node with the \
+             current one, or use the Admin API"
+        );
+    }
+}
+
+/// The shortened digests of the replaced declarations of a document, newest first.
+fn replaced(digest: &FileDigest) -> impl Iterator<Item = &str> {
+    digest
+        .sensitive
+        .iter()
+        .flat_map(|all| all.split_whitespace())
+}
+
+/// Adds the replaced declarations to the new digest of a document. They take the place of the sensitive part, which
+/// documents do not have, and which every release stores and copies without looking at it.
+fn with_replaced(mut new: FileDigest, present: Option<FileDigest>) -> FileDigest {
+    if let Some(present) = present {
+        let all = present
+            .fields
+            .get(..SHORT)
+            .into_iter()
+            .chain(replaced(&present));
+        let others = all.filter(|short| !new.fields.starts_with(short));
+        new.sensitive = Some(others.take(REMEMBERED).collect::<Vec<_>>().join(" "));
+    }
+    new
+}
