@@ -2,6 +2,11 @@
 //!
 //! The other processes run this test executable again. A variable selects their role.
 
+#[cfg(target_os = "linux")]
+mod compact;
+#[cfg(target_os = "linux")]
+mod faults;
+
 use dgate::store::{Batch, SledStore, Store, StoreError};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

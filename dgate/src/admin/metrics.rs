@@ -1,6 +1,7 @@
 //! `/metrics`: the metrics of the `metrics` facade in the Prometheus text format.
 
 use super::Shared;
+use crate::store::{DiskStatus, StoreError};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use http::header;
@@ -52,6 +53,9 @@ pub(super) async fn render(State(shared): State<Shared>) -> impl IntoResponse {
             if let Some(cluster) = shared.gateway.cluster() {
                 cluster.publish();
             }
+            if let Some(disk) = shared.gateway.control().ledger().storage().0.disk() {
+                publish_storage(&disk);
+            }
             if let Some(lines) = shared.logs.unwritten() {
                 metrics::counter!("dgate_log_lines_dropped_total").absolute(lines);
             }
@@ -66,4 +70,12 @@ pub(super) async fn render(State(shared): State<Shared>) -> impl IntoResponse {
         )],
         text,
     )
+}
+
+fn publish_storage(disk: &DiskStatus) {
+    let failed = matches!(disk.refusal, Some(StoreError::Failed { .. }));
+    metrics::gauge!("dgate_storage_size_bytes").set(disk.size as f64);
+    metrics::gauge!("dgate_storage_free_bytes").set(disk.free as f64);
+    metrics::gauge!("dgate_storage_writable").set(u8::from(disk.refusal.is_none()));
+    metrics::gauge!("dgate_storage_failed").set(u8::from(failed));
 }

@@ -3,15 +3,19 @@
 use super::{ConfigFile, client, complain, refused};
 use crate::config::{self, Environment, StorageConfig};
 use crate::gateway::{StartError, open_storage};
-use crate::store::Sealer;
 use crate::store::seal::{KEY_FILE, SealError};
+use crate::store::{Sealer, SledStore, StoreError};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long to wait for the storage. Only long enough for a gateway that is already stopping.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+const MIB: f64 = (1 << 20) as f64;
+
+const SELECT: &str = "use -c FILE to select the configuration of the gateway";
 
 /// The commands under `dgate storage`.
 #[derive(clap::Subcommand)]
@@ -24,6 +28,11 @@ pub(super) enum Storage {
     /// --finish removes the old keys, without adding a new one. Stop the gateway first. Fields that still use an old
     /// key are encrypted again.
     RotateKey(RotateKey),
+    /// Give unused disk space back, for example after a large deletion
+    ///
+    /// Stop the gateway first; in a cluster, compact one node at a time. The disk needs room for a copy of the data
+    /// that is in use. The command can be interrupted at any time without a loss.
+    Compact(ConfigFile),
 }
 
 /// Arguments of `dgate storage rotate-key`.
@@ -40,25 +49,68 @@ impl Storage {
     pub(super) fn run(self) -> ExitCode {
         match self {
             Self::RotateKey(rotate) => rotate.run(),
+            Self::Compact(file) => compact(&file),
+        }
+    }
+}
+
+/// The storage of a configuration, and the folder to which its paths are relative.
+fn configured(command: &str, file: &ConfigFile) -> Result<(StorageConfig, PathBuf), ExitCode> {
+    let environment = Environment::of_process();
+    let loaded = config::load(file.config.as_deref(), &environment, Path::new(""));
+    let loaded = loaded.map_err(|error| refused(&error.into()))?;
+    let what = "this configuration has no `storage`: everything is in memory, and so is the key";
+    let storage = loaded.config.storage;
+    let storage = storage.ok_or_else(|| failure(command, what, SELECT))?;
+    Ok((storage, loaded.base_dir))
+}
+
+fn compact(file: &ConfigFile) -> ExitCode {
+    let path = match configured("compact", file) {
+        Ok((storage, base)) => base.join(storage.path),
+        Err(code) => return code,
+    };
+    if !SledStore::is_in(&path) {
+        let what = format!("there is no storage in {}", path.display());
+        return failure("compact", &what, SELECT);
+    }
+    match SledStore::compact(&path, PATIENCE) {
+        Ok(sizes) => {
+            let [before, after] = [sizes.before, sizes.after].map(|size| size as f64 / MIB);
+            let path = path.display();
+            client::print(&format!(
+                "compacted {path}: {before:.1} MiB before, {after:.1} MiB after\n"
+            ))
+        }
+        Err(StoreError::Locked { holder, .. }) => {
+            let holder = holder.as_deref().unwrap_or("another process");
+            let what = format!("storage {} is in use by {holder}", path.display());
+            failure(
+                "compact",
+                &what,
+                "stop the gateway first; nothing was changed",
+            )
+        }
+        Err(error) => {
+            let hint = match error {
+                StoreError::Full { .. } => {
+                    "no data is lost; the disk needs room for a copy of the data that is in use"
+                }
+                StoreError::Io { .. } => {
+                    "no data is lost; check the disk, and run the command again"
+                }
+                _ => "the storage was not compacted",
+            };
+            failure("compact", &error.to_string(), hint)
         }
     }
 }
 
 impl RotateKey {
     fn run(self) -> ExitCode {
-        let environment = Environment::of_process();
-        let loaded = config::load(self.file.config.as_deref(), &environment, Path::new(""));
-        let loaded = match loaded {
-            Ok(loaded) => loaded,
-            Err(error) => return refused(&error.into()),
-        };
-        let Some(storage) = loaded.config.storage else {
-            let what =
-                "this configuration has no `storage`: everything is in memory, and so is the key";
-            return failed(
-                what,
-                "use -c FILE to select the configuration of the gateway",
-            );
+        let (storage, base) = match configured("rotate-key", &self.file) {
+            Ok(found) => found,
+            Err(code) => return code,
         };
         if std::env::var("DGATE_SECRET_KEY").is_ok_and(|text| !text.trim().is_empty()) {
             return failed(
@@ -67,7 +119,6 @@ impl RotateKey {
                  the old one out once its log says `sealed with the new key`",
             );
         }
-        let base = loaded.base_dir;
         let path = match &storage.secret_key_file {
             Some(file) => base.join(file),
             None => base.join(&storage.path).join(KEY_FILE),
@@ -140,6 +191,10 @@ fn unusable(error: &SealError) -> ExitCode {
 }
 
 fn failed(what: &str, hint: &str) -> ExitCode {
-    complain(&format!("storage rotate-key: {what}"), Some(hint));
+    failure("rotate-key", what, hint)
+}
+
+fn failure(command: &str, what: &str, hint: &str) -> ExitCode {
+    complain(&format!("storage {command}: {what}"), Some(hint));
     ExitCode::FAILURE
 }

@@ -73,7 +73,7 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`StoreError::Full`] and [`StoreError::ReadOnly`], before anything has changed. [`StoreError::Failed`] after a
-    /// failed sync. [`StoreError::TooLarge`] for a key above [`MAX_KEY`] or a value above [`MAX_VALUE`].
+    /// failed write or sync. [`StoreError::TooLarge`] for a key above [`MAX_KEY`] or a value above [`MAX_VALUE`].
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
     /// Returns when all writes before the call are durable, so that they survive `kill -9` and a power failure.
@@ -84,6 +84,11 @@ pub trait Store: Send + Sync + 'static {
     /// acknowledged, and the store accepts no more writes until it is opened again. A later successful sync proves
     /// nothing, because the kernel drops pages that it could not write.
     fn sync(&self) -> Result<(), StoreError>;
+
+    /// The state of the disk. `None` for a store that has none.
+    fn disk(&self) -> Option<DiskStatus> {
+        None
+    }
 
     /// Whether another process waits for the storage.
     fn is_wanted(&self) -> bool {
@@ -96,6 +101,18 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// The errors of [`sync`](Store::sync). The storage is released anyway.
     fn close(&self) -> Result<(), StoreError>;
+}
+
+/// The state of a store on disk.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// The size of its files in bytes.
+    pub size: u64,
+    /// The free space of its file system in bytes.
+    pub free: u64,
+    /// The error that even the smallest write would get.
+    pub refusal: Option<StoreError>,
 }
 
 /// A group of writes. A later operation on a key replaces an earlier one.
@@ -193,9 +210,9 @@ pub enum StoreError {
         /// The cause.
         source: io::Error,
     },
-    /// An earlier sync failed, so later writes could be lost too.
+    /// A write or a sync has failed, so later writes could be lost too.
     #[error(
-        "storage {path} rejects writes until the gateway restarts, because an earlier sync failed: {reason}"
+        "storage {path} rejects writes until the gateway restarts, because a write or a sync failed: {reason}"
     )]
     Failed {
         /// The storage directory.

@@ -77,6 +77,13 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
             "{refused}"
         );
     }
+    let metrics = get(admin, "/metrics").await.text();
+    for line in ["writable 0", "failed 0", "free_bytes 0"] {
+        assert!(
+            metrics.contains(&format!("dgate_storage_{line}\n")),
+            "{metrics}"
+        );
+    }
     assert_eq!(get(process.addr(), "/x").await.status, 200);
     ask(admin, "GET", "document/default/col/kept", None, 200).await;
     ask(admin, "GET", "service/default/more", None, 404).await;
@@ -98,6 +105,54 @@ async fn a_full_disk_is_a_507_and_traffic_continues() {
         201,
     )
     .await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_failed_sync_is_in_the_log_and_the_metrics() {
+    let place = dgate_tests::process::Place::new();
+    // Syncs fail while the file `broken` exists.
+    let source = "#include <errno.h>\n#include <unistd.h>\n\
+                  int fdatasync(int fd) { if (access(\"broken\", F_OK)) return fsync(fd); errno = EIO; return -1; }";
+    place.write("disk.c", source);
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-o", "disk.so", "disk.c"]);
+    assert!(cc.current_dir(place.path()).status().unwrap().success());
+    let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"}});
+    let place = place.file("dgate.yaml", &config.to_string());
+    let process = place.variable("LD_PRELOAD", "./disk.so").serve(&[]);
+    let admin = process.admin_addr();
+    let metric = async |name: &str| -> f64 {
+        let text = get(admin, "/metrics").await.text();
+        let prefix = format!("dgate_storage_{name} ");
+        let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.unwrap().parse().unwrap()
+    };
+    ask(admin, "PUT", "namespace/a", Some(json!({})), 201).await;
+    for name in [
+        "writable",
+        "size_bytes",
+        "free_bytes",
+        "sync_duration_seconds_count",
+    ] {
+        assert!(metric(name).await >= 1.0, "{name}");
+    }
+    assert_eq!(metric("failed").await, 0.0);
+
+    process.place().write("broken", "");
+    ask(admin, "PUT", "namespace/b", Some(json!({})), 503).await;
+    fs::remove_file(process.place().path().join("broken")).unwrap();
+    ask(admin, "PUT", "namespace/c", Some(json!({})), 503).await;
+    assert_eq!(
+        (metric("failed").await, metric("writable").await),
+        (1.0, 0.0)
+    );
+    process.wait_for_line("the storage has failed");
+    assert_eq!(
+        process.output().matches("the storage has failed").count(),
+        1
+    );
 }
 
 #[tokio::test]

@@ -50,9 +50,16 @@ impl Commit {
         self.state.lock().failed.clone()
     }
 
-    /// Forbids further writes. The first reason is kept.
+    /// Forbids further writes. The first reason is kept and logged.
     pub(super) fn fail(&self, reason: String) {
-        self.state.lock().failed.get_or_insert(reason);
+        let mut state = self.state.lock();
+        if state.failed.is_none() {
+            tracing::error!(
+                error = reason,
+                "the storage has failed, and rejects all writes: check the disk, then restart the gateway"
+            );
+            state.failed = Some(reason);
+        }
         self.changed.notify_all();
     }
 
@@ -82,12 +89,10 @@ impl Commit {
         let covers = self.written();
         let flushing = Flushing(self);
         let result = flush(covers);
-        let mut state = self.state.lock();
         match &result {
-            Ok(()) => state.durable = covers,
-            Err(error) => drop(state.failed.get_or_insert(error.to_string())),
+            Ok(()) => self.state.lock().durable = covers,
+            Err(error) => self.fail(error.to_string()),
         }
-        drop(state);
         drop(flushing);
         result.map_err(Failure::Now)
     }

@@ -9,21 +9,32 @@
 //! ```
 //!
 //! sled 0.34 needs some additions, which are explained at their code: a real `fdatasync` ([`Inner::flush`]), checksums
-//! and small pages ([`record`]), a count that detects a lost tail ([`open`]), and a check for free disk space
-//! ([`space`]).
+//! and small pages ([`record`]), a recovery that survives failed reads ([`recover`]), a count that detects a lost tail
+//! ([`synced`]), a check for free disk space ([`space`]), and a way to give space back (`compact`).
 //!
 //! Each batch of sled wakes its I/O threads and writes to the file twice. Small batches therefore wait in memory, and
 //! go to sled as one with the next sync.
 
 mod commit;
+#[cfg(feature = "cli")]
+mod compact;
+mod files;
+mod log;
 mod open;
+mod pages;
 mod record;
+mod recover;
+#[cfg(all(test, feature = "cli"))]
+mod recovery_tests;
+mod running;
 mod space;
+mod synced;
 #[cfg(test)]
 mod tests;
+mod trouble;
 
 use super::folder::settle;
-use super::{Batch, Store, StoreError, Visit};
+use super::{Batch, DiskStatus, Store, StoreError, Visit};
 use ::sled as engine;
 use commit::{Commit, Failure};
 use open::Inner;
@@ -35,7 +46,8 @@ use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 /// Maximum size in bytes of the batches that wait in memory.
 const PENDING: usize = 256 << 10;
@@ -50,6 +62,10 @@ pub struct SledStore {
     writing: Mutex<()>,
     /// The writes that sled does not have yet. Readers look here first.
     pending: RwLock<Batch>,
+    /// The size of the values that the pending writes replace, as far as the check for free space has needed it.
+    replaced: AtomicU64,
+    /// Set if sled shows a part of a failed batch. Changed and read under the lock of `inner`.
+    torn: AtomicBool,
     commit: Commit,
     space: Space,
 }
@@ -67,15 +83,86 @@ impl SledStore {
     }
 
     fn open_with(path: &Path, lock_timeout: Duration, space: Space) -> Result<Self, StoreError> {
-        let (inner, sequence) = open::open(path, lock_timeout, &space)?;
+        let lock = open::lock(path, lock_timeout, &space)?;
+        let (inner, sequence) = open::open(path, &lock, lock_timeout, &space)?;
         Ok(Self {
             path: path.into(),
             inner: RwLock::new(Some(Arc::new(inner))),
             writing: Mutex::new(()),
             pending: RwLock::default(),
+            replaced: AtomicU64::new(0),
+            torn: AtomicBool::new(false),
             commit: Commit::starting_at(sequence),
             space,
         })
+    }
+
+    /// Rewrites a store without its unused space. The store is complete after a failure or a crash at any step.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open). [`StoreError::Full`] if the disk has no room for a copy of the used part.
+    #[cfg(feature = "cli")]
+    pub(crate) fn compact(
+        path: &Path,
+        lock_timeout: Duration,
+    ) -> Result<compact::Compacted, StoreError> {
+        compact::compact(path, lock_timeout, &Space::of_the_disk())
+    }
+
+    /// Whether a directory has a store, or the mark of a damaged one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_in(path: &Path) -> bool {
+        // If the files cannot be examined, opening them tells why.
+        let there = |name| path.join(name).try_exists().unwrap_or(true);
+        there("state") || there(open::MARK)
+    }
+
+    /// The error of all writes after a failed one.
+    fn failed(&self, reason: String) -> StoreError {
+        let path = self.path.clone();
+        StoreError::Failed { path, reason }
+    }
+
+    /// Forbids further writes.
+    fn fail(&self, cause: &dyn std::fmt::Display) -> StoreError {
+        self.commit.fail(cause.to_string());
+        self.failed(self.commit.failed().unwrap_or_default())
+    }
+
+    /// The store for a reader, who holds the lock of `inner`.
+    fn readable<'a>(&self, inner: &'a Option<Arc<Inner>>) -> Result<&'a Inner, StoreError> {
+        let inner = inner.as_deref().ok_or(StoreError::Closed)?;
+        match self.torn.load(Relaxed) {
+            true => Err(self.failed(self.commit.failed().unwrap_or_default())),
+            false => Ok(inner),
+        }
+    }
+
+    /// Checks that the disk has room for the pending writes and a batch. The caller holds `writing`.
+    fn check_room(&self, inner: &Inner, batch: &Batch, bytes: usize) -> Result<(), StoreError> {
+        let free = self.space.usable(&self.path)?;
+        let log = inner.length();
+        let log = log.map_err(|error| open::io_error(&self.path, error, &self.space))?;
+        let keys = self.pending.read().len() + batch.len();
+        let needed = |replaced: u64| space::needed(keys, bytes as u64 + replaced, log);
+        // The old values cannot be larger than the log, so they are usually not read.
+        if free >= needed(log) {
+            return Ok(());
+        }
+        let mut replaced = self.replaced.load(Relaxed);
+        space::fits(&self.path, free, needed(replaced))?;
+        for (key, _) in batch.iter() {
+            let stored = record::entry(key);
+            let old = inner.db.get(&stored).map_err(|error| self.error(error))?;
+            replaced += match old.as_ref().and_then(|old| record::decode(&stored, old)) {
+                Some(Record::Inline(value)) => value.len() as u64,
+                Some(Record::Chunked(at)) => u64::from(at.count) * CHUNK as u64,
+                None => 0,
+            };
+        }
+        space::fits(&self.path, free, needed(replaced))?;
+        self.replaced.store(replaced, Relaxed);
+        Ok(())
     }
 
     fn error(&self, error: engine::Error) -> StoreError {
@@ -91,7 +178,7 @@ impl SledStore {
         order: Ordering,
     ) -> Result<(), StoreError> {
         let inner = self.inner.read();
-        let inner = inner.as_ref().ok_or(StoreError::Closed)?;
+        let inner = self.readable(&inner)?;
         // Neither sled nor a map handles ranges that end before their start.
         if to.is_some_and(|to| from >= to) {
             return Ok(());
@@ -144,31 +231,30 @@ impl SledStore {
 
     /// Gives the pending writes to sled. The caller holds `writing`.
     fn apply_pending(&self, inner: &Inner) -> Result<(), StoreError> {
+        self.replaced.store(0, Relaxed);
         let pending = self.pending.read();
         if pending.is_empty() {
             return Ok(());
         }
         // Their writers already have a success, so later writes must not go on without them.
-        self.apply(inner, &pending, self.commit.written())
-            .inspect_err(|error| self.commit.fail(error.to_string()))?;
+        let operations = self.operations(inner, &pending, self.commit.written());
         drop(pending);
+        self.apply(operations.map_err(|error| self.fail(&error))?, true)?;
         *self.pending.write() = Batch::new();
         Ok(())
     }
 
-    /// Gives a batch to sled. The caller holds `writing`.
-    fn apply(&self, inner: &Inner, batch: &Batch, sequence: u64) -> Result<(), StoreError> {
-        let operations = self.operations(inner, batch, sequence)?;
+    /// Gives a batch to sled. The caller holds `writing`. `pending` tells whether readers see all of it already.
+    fn apply(&self, operations: engine::Batch, pending: bool) -> Result<(), StoreError> {
         let open = self.inner.write();
         let inner = open.as_ref().ok_or(StoreError::Closed)?;
-        let applied = guarded(|| inner.db.apply_batch(operations));
-        applied.map_err(|error| {
-            // The batch may be partly applied, and must never become durable. Everything acknowledged before is on
-            // disk, so opening the store again restores a valid state.
-            let error = self.error(error);
-            self.commit.fail(error.to_string());
-            error
-        })?;
+        if let Err(error) = guarded(|| inner.db.apply_batch(operations)) {
+            // The batch may be partly applied, and the next start removes that part. Until then, readers must not see
+            // it. They also must not make sled write, because it could reuse segments that the next start needs.
+            let harmless = pending && inner.db.has_stopped_writing();
+            self.torn.store(!harmless, Relaxed);
+            return Err(self.fail(&error));
+        }
         inner.reserve();
         Ok(())
     }
@@ -238,7 +324,7 @@ impl SledStore {
 impl Store for SledStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let inner = self.inner.read();
-        let inner = inner.as_ref().ok_or(StoreError::Closed)?;
+        let inner = self.readable(&inner)?;
         if let Some(pending) = self.pending.read().writes.get(key) {
             return Ok(pending.clone());
         }
@@ -273,18 +359,17 @@ impl Store for SledStore {
         let _turn = self.writing.lock();
         let inner = self.inner.read().clone().ok_or(StoreError::Closed)?;
         if let Some(reason) = self.commit.failed() {
-            let path = self.path.clone();
-            return Err(StoreError::Failed { path, reason });
+            return Err(self.failed(reason));
         }
         if batch.is_empty() {
             return Ok(());
         }
         let bytes = self.pending.read().bytes() + batch.bytes();
-        self.space.check(&self.path, bytes)?;
+        self.check_room(&inner, &batch, bytes)?;
         let sequence = self.commit.written() + 1;
         if bytes > PENDING {
             self.apply_pending(&inner)?;
-            self.apply(&inner, &batch, sequence)?;
+            self.apply(self.operations(&inner, &batch, sequence)?, false)?;
         } else {
             let mut pending = self.pending.write();
             for (key, value) in batch.writes {
@@ -298,18 +383,31 @@ impl Store for SledStore {
     fn sync(&self) -> Result<(), StoreError> {
         let inner = self.inner.read().clone().ok_or(StoreError::Closed)?;
         let flush = |covers| {
+            let started = Instant::now();
             let turn = self.writing.lock();
+            // A write may have failed during the wait.
+            if let Some(reason) = self.commit.failed() {
+                return Err(self.failed(reason));
+            }
             self.apply_pending(&inner)?;
             drop(turn);
             let flushed = guarded(|| inner.flush(covers));
-            flushed.map_err(|error| self.error(error))
+            metrics::histogram!("dgate_storage_sync_duration_seconds").record(started.elapsed());
+            flushed.map_err(|error| self.fail(&error))
         };
         self.commit.sync(flush).map_err(|failure| match failure {
             Failure::Now(error) => error,
-            Failure::Before(reason) => StoreError::Failed {
-                path: self.path.clone(),
-                reason,
-            },
+            Failure::Before(reason) => self.failed(reason),
+        })
+    }
+
+    fn disk(&self) -> Option<DiskStatus> {
+        let failure = self.commit.failed();
+        let room = self.space.check_room(&self.path, space::MARGIN);
+        Some(DiskStatus {
+            size: files::size_of_folder(&self.path.join("state")),
+            free: self.space.free(&self.path),
+            refusal: failure.map(|reason| self.failed(reason)).or(room.err()),
         })
     }
 

@@ -1,14 +1,20 @@
-//! Opens a store: acquires the lock, checks all content, and moves a damaged store aside.
+//! Opens a store: acquires the lock, recovers the log, checks all content, and moves a damaged store aside.
 
+use super::files::{if_there, open_or_create, parent, read_whole, sync_folder};
+use super::log::segment_of;
 use super::record::{self, Chunked, Record};
+use super::recover::{Tail, recover};
+use super::running::Running;
 use super::space::{MARGIN, Space};
+use super::synced::{self, Synced};
+use super::trouble::Trouble;
 use super::{engine, guarded};
 use crate::store::StoreError;
 use crate::store::folder::{close_to_others, settle};
 use parking_lot::Mutex;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
@@ -24,7 +30,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// The fields are dropped in this order: the lock must be last.
 pub(super) struct Inner {
-    pub(super) db: engine::Db,
+    pub(super) db: Running,
     /// sled's log, for [`flush`](Inner::flush).
     log: File,
     synced: File,
@@ -37,12 +43,21 @@ impl Inner {
     /// Makes the first `covers` batches durable, and records their number.
     pub(super) fn flush(&self, covers: u64) -> engine::Result<()> {
         self.db.flush()?;
+        // A recovery may remove the padding at the end of a segment, so that does not count.
+        let position = match self.db.position() {
+            full if full == segment_of(full) => segment_of(full.saturating_sub(1)),
+            within => within,
+        };
         // On Linux, sled's `flush` calls `sync_file_range`, which forces neither the file size nor the drive's cache to
         // disk. Syncing any handle of the file syncs the writes of all handles.
         self.log.sync_data()?;
-        // Not synced itself. After a power failure, the number may be too low, but never too high.
-        self.synced.write_all_at(&synced_record(covers), 0)?;
-        Ok(())
+        let batches = covers;
+        Ok(Synced { batches, position }.write(&self.synced)?)
+    }
+
+    /// The length of the log in bytes.
+    pub(super) fn length(&self) -> io::Result<u64> {
+        Ok(self.log.metadata()?.len())
     }
 
     /// Reserves disk blocks behind the end of the log. sled completes page splits at the next read, so reads write too.
@@ -86,7 +101,7 @@ impl Inner {
     }
 
     /// Checks every entry, and returns the number of batches.
-    fn check(&self) -> engine::Result<Result<u64, String>> {
+    fn check(&self, synced: Synced) -> Result<u64, Trouble> {
         for entry in self.db.iter() {
             let (stored, value) = entry?;
             let sound = match record::decode(&stored, &value) {
@@ -95,45 +110,34 @@ impl Inner {
                 None => false,
             };
             if !sound {
-                return Ok(Err(mismatch(&stored)));
+                return Err(Trouble::Damaged(mismatch(&stored)));
             }
         }
         let sequence = self.db.get(record::SEQUENCE_KEY)?;
         let sequence = sequence.and_then(|value| number(record::SEQUENCE_KEY, &value));
-        let sequence = u64::from_le_bytes(sequence.unwrap_or_default());
-        // sled treats a damaged end of its log like an interrupted write, and drops it silently.
-        let mut noted = [0; 12];
-        let noted = match self.synced.read_exact_at(&mut noted, 0) {
-            Ok(()) if synced_record(synced_count(&noted)) == noted => synced_count(&noted),
-            // Never written, or truncated by a power failure.
-            _ => 0,
-        };
+        let (sequence, noted) = (
+            u64::from_le_bytes(sequence.unwrap_or_default()),
+            synced.batches,
+        );
         if noted > sequence {
             let lost = noted - sequence;
-            return Ok(Err(format!(
+            return Err(Trouble::Damaged(format!(
                 "the last {lost} of {noted} acknowledged writes are missing"
             )));
         }
-        Ok(Ok(sequence))
+        Ok(sequence)
     }
 }
 
-/// Opens the store. Also returns the number of batches written to it.
+/// Opens the store whose [`lock`] the caller has. Also returns the number of batches written to it.
 pub(super) fn open(
     path: &Path,
+    lock: &File,
     lock_timeout: Duration,
     space: &Space,
 ) -> Result<(Inner, u64), StoreError> {
-    let started = Instant::now();
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| io_error(path, error, space))?;
-    let lock = lock(path, started, lock_timeout, space)?;
-    // A second handle of the same lock, because a damaged store must be moved aside before another process can open it.
-    let held = lock.try_clone();
-    let _held = held.map_err(|error| io_error(path, error, space))?;
-    refuse_if_marked(path)?;
-
-    // Opening also writes: sled's snapshot of its log, and the last segment of the log.
+    refuse_if_marked(path, space)?;
+    // Opening also writes: the table of pages, and a copy of the last segment of the log.
     space.check_room(path, MARGIN / 2)?;
     let state = path.join("state");
     let made = DirBuilder::new().recursive(true).mode(0o750).create(&state);
@@ -147,69 +151,97 @@ pub(super) fn open(
             );
         }
     }
-    let until = started + lock_timeout.max(LINGER);
-    let open = || -> engine::Result<Result<(Inner, u64), Trouble>> {
-        let db = open_engine(&state, until)?;
-        let log = OpenOptions::new().write(true).open(state.join("db"))?;
-        let synced = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .read(true)
-            .write(true)
-            .open(state.join("synced"))?;
-        // New directories must also be durable.
-        for dir in [&state, path, parent(path)] {
-            File::open(dir)?.sync_all()?;
+    let attempt = || guarded(|| Ok(attempt(path, &state, lock, lock_timeout)))?;
+    let mut opened = attempt();
+    // sled reports a read that ended early as damage. Real damage is found again.
+    if matches!(opened, Err(Trouble::Damaged(_))) {
+        opened = attempt();
+    }
+    settle(path);
+    opened.map_err(|trouble| match trouble {
+        Trouble::Damaged(reason) => move_aside(path, &state, reason),
+        other => failure(path, other, lock_timeout, space),
+    })
+}
+
+fn attempt(
+    path: &Path,
+    state: &Path,
+    lock: &File,
+    lock_timeout: Duration,
+) -> Result<(Inner, u64), Trouble> {
+    let log = lock_log(state, lock_timeout)?;
+    let pages = recover(state, &log)?;
+    let tail = Tail::save(state, &log, &pages)?;
+    drop(pages);
+    log.unlock()?;
+    let db = start_engine(state);
+    if let Some(tail) = tail {
+        if !tail.is_intact(&log)? {
+            drop(db);
+            tail.restore(&log)?;
+            let reason = "a read has failed, and no data is lost: check the disk, and start again";
+            return Err(io::Error::other(reason).into());
         }
-        let inner = Inner {
-            db,
-            log,
-            synced,
-            reserved: Mutex::default(),
-            _lock: lock,
-        };
-        inner.reserve();
-        settle(path);
-        if let Err(trouble) = check_format(&inner.db)? {
-            return Ok(Err(trouble));
-        }
-        match inner.check()? {
-            Ok(sequence) => Ok(Ok((inner, sequence))),
-            Err(reason) => Ok(Err(Trouble::Damaged(reason))),
-        }
+        tail.delete()?;
+    }
+    let inner = Inner {
+        db: db?,
+        log,
+        synced: open_or_create(&state.join(synced::FILE))?,
+        reserved: Mutex::default(),
+        _lock: lock.try_clone()?,
     };
-    match guarded(open) {
-        Ok(Ok(opened)) => Ok(opened),
-        Ok(Err(Trouble::Version(found))) => Err(StoreError::Version {
-            path: path.into(),
-            found,
-            known: record::FORMAT,
-        }),
-        Ok(Err(Trouble::Damaged(reason))) => Err(move_aside(path, &state, reason)),
-        Err(bug @ engine::Error::ReportableBug(_)) => {
-            Err(move_aside(path, &state, bug.to_string()))
+    // sled does not sync its settings, and new directories must be durable too.
+    File::open(state.join("conf"))?.sync_all()?;
+    for folder in [state, path, parent(path)] {
+        sync_folder(folder)?;
+    }
+    inner.reserve();
+    settle(path);
+    check_format(&inner.db)?;
+    let sequence = inner.check(Synced::load(state)?)?;
+    Ok((inner, sequence))
+}
+
+/// Opens sled's log, and takes the lock that sled uses.
+pub(super) fn lock_log(state: &Path, timeout: Duration) -> Result<File, Trouble> {
+    let until = Instant::now() + timeout.max(LINGER);
+    let log = open_or_create(&state.join("db"))?;
+    loop {
+        match log.try_lock() {
+            Ok(()) => return Ok(log),
+            Err(TryLockError::WouldBlock) if Instant::now() < until => std::thread::sleep(POLL),
+            Err(TryLockError::WouldBlock) => return Err(Trouble::Locked),
+            Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        Err(engine::Error::Io(error)) if is_lock(&error) => Err(StoreError::Locked {
-            path: path.into(),
-            holder: None,
-            waited: started.elapsed(),
-        }),
-        Err(cut @ engine::Error::Io(_)) if is_damage(&cut) => {
-            Err(move_aside(path, &state, cut.to_string()))
-        }
-        Err(other) => match error(path, other, space) {
-            StoreError::Damaged { reason, .. } => Err(move_aside(path, &state, reason)),
-            error => Err(error),
-        },
     }
 }
 
-enum Trouble {
-    Damaged(String),
-    Version(String),
+/// The error for a store that stays where it is.
+pub(super) fn failure(
+    path: &Path,
+    trouble: Trouble,
+    waited: Duration,
+    space: &Space,
+) -> StoreError {
+    match trouble {
+        Trouble::Damaged(reason) => damaged(path, reason),
+        Trouble::Version(found) => StoreError::Version {
+            path: path.into(),
+            found,
+            known: record::FORMAT,
+        },
+        Trouble::Locked => StoreError::Locked {
+            path: path.into(),
+            holder: None,
+            waited: waited.max(LINGER),
+        },
+        Trouble::Io(error) => io_error(path, error, space),
+    }
 }
 
-fn open_engine(state: &Path, until: Instant) -> engine::Result<engine::Db> {
+fn start_engine(state: &Path) -> engine::Result<Running> {
     let config = engine::Config::new()
         .path(state)
         .mode(engine::Mode::LowSpace)
@@ -219,39 +251,31 @@ fn open_engine(state: &Path, until: Instant) -> engine::Result<engine::Db> {
         // thread would write after the check for free space, and sled may not be readable or may not open again after
         // it has met a full disk.
         .flush_every_ms(None);
-    loop {
-        match config.open() {
-            Err(engine::Error::Io(error)) if is_lock(&error) && Instant::now() < until => {
-                std::thread::sleep(POLL);
-            }
-            opened => return opened,
-        }
-    }
+    Running::start(&config)
 }
 
 /// Checks the format. A new store gets the current one.
-fn check_format(db: &engine::Db) -> engine::Result<Result<(), Trouble>> {
+fn check_format(db: &engine::Db) -> Result<(), Trouble> {
     match db.get(record::FORMAT_KEY)? {
         Some(value) => match number(record::FORMAT_KEY, &value).map(u32::from_le_bytes) {
-            Some(record::FORMAT) => Ok(Ok(())),
-            Some(other) => Ok(Err(Trouble::Version(other.to_string()))),
-            None => Ok(Err(Trouble::Damaged(mismatch(record::FORMAT_KEY)))),
+            Some(record::FORMAT) => Ok(()),
+            Some(other) => Err(Trouble::Version(other.to_string())),
+            None => Err(Trouble::Damaged(mismatch(record::FORMAT_KEY))),
         },
-        None if db.is_empty() => {
+        None if db.first()?.is_none() => {
             let format = record::inline(record::FORMAT_KEY, &record::FORMAT.to_le_bytes());
             db.insert(record::FORMAT_KEY, format)?;
-            Ok(Ok(()))
+            Ok(())
         }
-        None => Ok(Err(Trouble::Version("unknown".into()))),
+        None => Err(Trouble::Version("unknown".into())),
     }
 }
 
-fn lock(
-    path: &Path,
-    started: Instant,
-    timeout: Duration,
-    space: &Space,
-) -> Result<File, StoreError> {
+/// Creates the directory if it is missing, and locks it until the file and all its clones are closed.
+pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File, StoreError> {
+    let started = Instant::now();
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    made.map_err(|error| io_error(path, error, space))?;
     let file = path.join("lock");
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).read(true).write(true);
@@ -330,7 +354,7 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
         write!(mark, "{}\n{reason}\n", moved_to.display())?;
         mark.sync_all()?;
         fs::rename(state, &moved_to)?;
-        File::open(path)?.sync_all()
+        sync_folder(path)
     })();
     match moved {
         Ok(()) => StoreError::Damaged {
@@ -342,12 +366,14 @@ fn move_aside(path: &Path, state: &Path, reason: String) -> StoreError {
     }
 }
 
-const MARK: &str = "DAMAGED";
+pub(super) const MARK: &str = "DAMAGED";
 
-fn refuse_if_marked(path: &Path) -> Result<(), StoreError> {
-    let Ok(mark) = fs::read_to_string(path.join(MARK)) else {
+fn refuse_if_marked(path: &Path, space: &Space) -> Result<(), StoreError> {
+    let mark = if_there(read_whole(&path.join(MARK)));
+    let Some(mark) = mark.map_err(|error| io_error(path, error, space))? else {
         return Ok(());
     };
+    let mark = String::from_utf8_lossy(&mark);
     let (moved_to, reason) = mark.split_once('\n').unwrap_or((&mark, ""));
     Err(StoreError::Damaged {
         path: path.into(),
@@ -370,21 +396,6 @@ pub(super) fn mismatch(stored: &[u8]) -> String {
     format!("the checksum of `{key}` does not match")
 }
 
-/// sled has no error kind for this.
-fn is_lock(error: &io::Error) -> bool {
-    error.to_string().contains("could not acquire lock")
-}
-
-fn is_damage(error: &engine::Error) -> bool {
-    let engine::Error::Io(error) = error else {
-        return false;
-    };
-    matches!(
-        error.kind(),
-        ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::InvalidInput
-    )
-}
-
 pub(super) fn error(path: &Path, error: engine::Error, space: &Space) -> StoreError {
     match error {
         engine::Error::Io(error) => io_error(path, error, space),
@@ -401,7 +412,7 @@ pub(super) fn error(path: &Path, error: engine::Error, space: &Space) -> StoreEr
     }
 }
 
-fn io_error(path: &Path, source: io::Error, space: &Space) -> StoreError {
+pub(super) fn io_error(path: &Path, source: io::Error, space: &Space) -> StoreError {
     let path = PathBuf::from(path);
     match source.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full {
@@ -421,22 +432,4 @@ fn number<const N: usize>(key: &[u8], value: &[u8]) -> Option<[u8; N]> {
         Record::Inline(bytes) => bytes.try_into().ok(),
         Record::Chunked(_) => None,
     }
-}
-
-fn synced_record(count: u64) -> [u8; 12] {
-    let mut record = [0; 12];
-    record[..8].copy_from_slice(&count.to_le_bytes());
-    let checksum = crc32fast::hash(&record[..8]);
-    record[8..].copy_from_slice(&checksum.to_le_bytes());
-    record
-}
-
-fn synced_count(record: &[u8; 12]) -> u64 {
-    let [a, b, c, d, e, f, g, h, ..] = *record;
-    u64::from_le_bytes([a, b, c, d, e, f, g, h])
-}
-
-fn parent(path: &Path) -> &Path {
-    let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    parent.unwrap_or(Path::new("."))
 }

@@ -1,5 +1,6 @@
 //! Checks the free disk space before each write, because sled 0.34 does not recover from a failed write.
 
+use super::record::CHUNK;
 use crate::store::StoreError;
 use rustix::fs::StatVfsMountFlags;
 use std::io;
@@ -8,8 +9,23 @@ use std::path::Path;
 /// Space that always stays free: a few segments, which sled writes completely, also when it cleans up.
 pub(super) const MARGIN: u64 = 8 << 20;
 
-/// A batch needs more space than its own bytes, because sled writes a page again for every few changed entries.
+/// sled writes an entry again whenever its page is split or merged, or has had ten changes. Deletions cause this too.
 const FACTOR: u64 = 4;
+
+/// With each such page, sled also moves one from a segment that it wants to reuse. That page may have twenty entries of
+/// the largest size, however small the changed ones are. This is the share of one changed entry.
+const MOVED: u64 = 3 * CHUNK as u64;
+
+/// The part of [`MARGIN`] that covers moved pages.
+const MOVED_IN_MARGIN: u64 = MARGIN / 4;
+
+/// The free space that a write needs. `bytes` is the size of its `keys`, their new values and their old values. `log`
+/// is the length of the log: sled moves only the pages of segments that are at least half empty.
+pub(super) fn needed(keys: usize, bytes: u64, log: u64) -> u64 {
+    let entries = keys as u64 + bytes / CHUNK as u64;
+    let moved = (entries * MOVED).min(log / 2);
+    MARGIN + FACTOR * bytes + moved.saturating_sub(MOVED_IN_MARGIN)
+}
 
 /// The free space of a disk.
 #[derive(Clone, Copy, Debug)]
@@ -45,27 +61,31 @@ impl Space {
         (self.0)(path).map_or(0, |free| free.bytes)
     }
 
-    /// Whether a batch of this size can be written.
-    pub(super) fn check(&self, path: &Path, bytes: usize) -> Result<(), StoreError> {
-        self.check_room(path, MARGIN + FACTOR * bytes as u64)
-    }
-
-    /// Whether this much space is free.
-    pub(super) fn check_room(&self, path: &Path, needed: u64) -> Result<(), StoreError> {
+    /// The space that writes can use.
+    pub(super) fn usable(&self, path: &Path) -> Result<u64, StoreError> {
         let free = (self.0)(path).map_err(|source| StoreError::Io {
             path: path.into(),
             source,
         })?;
-        if free.read_only {
-            return Err(StoreError::ReadOnly { path: path.into() });
+        match free.read_only {
+            true => Err(StoreError::ReadOnly { path: path.into() }),
+            false => Ok(free.bytes),
         }
-        if free.bytes < needed {
-            return Err(StoreError::Full {
-                path: path.into(),
-                free: free.bytes,
-                needed,
-            });
-        }
-        Ok(())
+    }
+
+    /// Whether this much space is free.
+    pub(super) fn check_room(&self, path: &Path, needed: u64) -> Result<(), StoreError> {
+        fits(path, self.usable(path)?, needed)
+    }
+}
+
+pub(super) fn fits(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
+    match free < needed {
+        true => Err(StoreError::Full {
+            path: path.into(),
+            free,
+            needed,
+        }),
+        false => Ok(()),
     }
 }

@@ -1,0 +1,241 @@
+//! The format of sled's log, the file `db`. [`recover`](super::recover) reads it, and `compact`
+//! writes it.
+//!
+//! The file consists of segments. A *position* counts all bytes ever written, and an *offset* is a place in the file.
+//! The two differ, because sled reuses a segment when all its pages have been written again elsewhere.
+//!
+//! | part | layout |
+//! | --- | --- |
+//! | head of a segment | checksum (4 bytes), its position (8), the position up to which the log was complete (8) |
+//! | message | checksum (4), kind (1), then length, number of the segment and page as variable integers, and the payload |
+
+use super::engine::Serialize;
+use super::record;
+use super::trouble::Trouble;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+/// The size of a segment.
+pub(super) const SEGMENT: u64 = record::SEGMENT as u64;
+
+/// The size of the head of a segment.
+pub(super) const HEAD: u64 = 20;
+
+/// The maximum size of a message without its payload. No message starts closer to the end of a segment.
+pub(super) const MESSAGE_HEAD: u64 = 32;
+
+/// The kinds of messages.
+pub(super) mod kind {
+    /// Space that was reserved and not used.
+    pub(in super::super) const CANCELED: u8 = 1;
+    /// The rest of the segment is empty.
+    pub(in super::super) const CAP: u8 = 2;
+    /// A batch starts. The payload is the position of its last byte.
+    pub(in super::super) const BATCH: u8 = 3;
+    /// The page is no longer used.
+    pub(in super::super) const FREE: u8 = 4;
+    /// A whole page.
+    pub(in super::super) const WHOLE: [u8; 5] = [5, 6, 7, 8, 9];
+    /// A change of a page.
+    pub(in super::super) const CHANGE: [u8; 2] = [10, 11];
+    /// The payload is the name of a file in `blobs`.
+    pub(in super::super) const BLOB: [u8; 3] = [7, 9, 11];
+}
+
+/// The page of the message that starts a batch.
+pub(super) const BATCH_PAGE: u64 = u64::MAX - 666;
+
+/// One record of the log.
+pub(super) struct Message<'a> {
+    pub(super) kind: u8,
+    pub(super) page: u64,
+    pub(super) payload: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    /// The message at the start of `bytes`, and its size. `None` unless it is complete and was written at `position`.
+    pub(super) fn decode(bytes: &'a [u8], position: u64) -> Option<(Self, u64)> {
+        let head = bytes.first_chunk::<{ MESSAGE_HEAD as usize }>()?;
+        let mut rest = &head[5..];
+        let mut number = || u64::deserialize(&mut rest).ok();
+        let (length, segment, page) = (number()?, number()?, number()?);
+        let head = &head[..head.len() - rest.len()];
+        let payload = bytes[head.len()..].get(..usize::try_from(length).ok()?)?;
+        let kind = head[4];
+        let sound = kind != 0
+            && segment == position / SEGMENT
+            && head[..4] == checksum(&[payload, &head[4..]]);
+        let message = Self {
+            kind,
+            page,
+            payload,
+        };
+        sound.then_some((message, head.len() as u64 + length))
+    }
+
+    /// The bytes of the message, for the segment that contains `position`.
+    #[cfg(feature = "cli")]
+    pub(super) fn encode(&self, position: u64) -> Vec<u8> {
+        let mut head = vec![self.kind];
+        for number in [self.payload.len() as u64, position / SEGMENT, self.page] {
+            head.extend(number.serialize());
+        }
+        [&checksum(&[self.payload, &head])[..], &head, self.payload].concat()
+    }
+
+    /// The payload as a position.
+    pub(super) fn number(&self) -> Option<u64> {
+        self.payload.try_into().ok().map(u64::from_le_bytes)
+    }
+}
+
+/// The head of a segment.
+pub(super) struct Head {
+    pub(super) position: u64,
+    /// The log had no gap before this position when the segment was started.
+    pub(super) complete: u64,
+}
+
+impl Head {
+    const MASK: i64 = i64::MAX;
+
+    /// `None` if the segment is not in use.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (sum, numbers) = bytes.get(..HEAD as usize)?.split_at(4);
+        let number = |bytes: &[u8]| Some(i64::from_le_bytes(bytes.try_into().ok()?) ^ Self::MASK);
+        let head = Self {
+            position: u64::try_from(number(&numbers[..8])?).ok()?,
+            // It is -1 in the first segment.
+            complete: u64::try_from(number(&numbers[8..])?).unwrap_or(0),
+        };
+        (sum == checksum(&[numbers])).then_some(head)
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let number = |number: u64| (number ^ Self::MASK as u64).to_le_bytes();
+        let numbers = [number(self.position), number(self.complete)].concat();
+        [&checksum(&[&numbers])[..], &numbers].concat()
+    }
+}
+
+fn checksum(parts: &[&[u8]]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new();
+    parts.iter().for_each(|part| hasher.update(part));
+    (!hasher.finalize()).to_le_bytes()
+}
+
+/// The position at which the segment of `position` starts.
+pub(super) fn segment_of(position: u64) -> u64 {
+    position - position % SEGMENT
+}
+
+/// Where a message is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) position: u64,
+    pub(super) offset: u64,
+    pub(super) size: u64,
+}
+
+/// The segments of a log from some position on. Every failed read is an error, and never the end of the log.
+pub(super) struct Log<'a> {
+    file: &'a File,
+    length: u64,
+    /// The offsets of the segments by their positions.
+    pub(super) segments: BTreeMap<u64, u64>,
+    /// Segments before this position may have been reused, so a gap there is not the end of the log.
+    pub(super) settled: u64,
+}
+
+/// The result of [`Log::walk`].
+pub(super) struct Walked {
+    /// The position after the last accepted message.
+    pub(super) end: u64,
+    /// The invalid messages in settled segments. The rest of such a segment was skipped.
+    pub(super) invalid: Vec<Place>,
+}
+
+impl<'a> Log<'a> {
+    /// Finds the segments that contain `from` or later positions.
+    pub(super) fn scan(file: &'a File, from: u64) -> Result<Self, Trouble> {
+        let mut log = Self {
+            file,
+            length: file.metadata()?.len(),
+            segments: BTreeMap::new(),
+            settled: segment_of(from),
+        };
+        for offset in (0..log.length).step_by(record::SEGMENT) {
+            let head = Head::decode(&log.read(offset, HEAD)?);
+            let Some(head) = head.filter(|head| head.position >= segment_of(from)) else {
+                continue;
+            };
+            log.settled = log.settled.max(segment_of(head.complete));
+            if log.segments.insert(head.position, offset).is_some() {
+                let reason = format!("two segments of the log have position {}", head.position);
+                return Err(Trouble::Damaged(reason));
+            }
+        }
+        Ok(log)
+    }
+
+    /// Reads a part of the file. Bytes after its end are zero.
+    pub(super) fn read(&self, offset: u64, size: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; size as usize];
+        let there = size.min(self.length.saturating_sub(offset));
+        self.file
+            .read_exact_at(&mut bytes[..there as usize], offset)?;
+        Ok(bytes)
+    }
+
+    /// Overwrites a segment with zeros from `offset` to its end.
+    pub(super) fn erase(&self, offset: u64) -> io::Result<()> {
+        let end = self.length.min(segment_of(offset) + SEGMENT);
+        let zeros = vec![0; end.saturating_sub(offset) as usize];
+        match self.read(offset, zeros.len() as u64)? == zeros {
+            true => Ok(()),
+            false => self.file.write_all_at(&zeros, offset),
+        }
+    }
+
+    /// Visits the messages from a position on, until the log ends or `visit` returns `false`.
+    pub(super) fn walk(
+        &self,
+        from: u64,
+        mut visit: impl FnMut(&Message<'_>, Place) -> io::Result<bool>,
+    ) -> io::Result<Walked> {
+        let (mut end, mut invalid) = (from, Vec::new());
+        loop {
+            let start = segment_of(end);
+            let Some(&offset) = self.segments.get(&start) else {
+                if start >= self.settled {
+                    return Ok(Walked { end, invalid });
+                }
+                let next = self.segments.range(start..self.settled).next();
+                end = next.map_or(self.settled, |(position, _)| *position);
+                continue;
+            };
+            let bytes = self.read(offset, SEGMENT)?;
+            end = end.max(start + HEAD);
+            while end - start <= SEGMENT - MESSAGE_HEAD {
+                let place = |size| Place {
+                    position: end,
+                    offset: offset + (end - start),
+                    size,
+                };
+                match Message::decode(&bytes[(end - start) as usize..], end) {
+                    Some((message, _)) if message.kind == kind::CAP => break,
+                    Some((message, size)) if visit(&message, place(size))? => end += size,
+                    None if start < self.settled => {
+                        invalid.push(place(0));
+                        break;
+                    }
+                    _ => return Ok(Walked { end, invalid }),
+                }
+            }
+            end = start + SEGMENT;
+        }
+    }
+}

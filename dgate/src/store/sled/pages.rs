@@ -1,0 +1,180 @@
+//! The table that tells where the pages of sled's tree are in its [`log`](super::log). sled calls it a snapshot, stores
+//! it as `snap.<position>`, and writes it only when it starts.
+
+use super::engine::{self, DiskPtr, Serialize};
+use super::files::{read_whole, replace};
+use super::log::{Message, Place, kind};
+use super::trouble::Trouble;
+use std::fs::{self, Metadata};
+use std::io;
+use std::path::{Path, PathBuf};
+
+const PREFIX: &str = "snap.";
+
+/// A message that a page consists of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    pub(super) place: Place,
+    /// The file in `blobs` that has the content.
+    blob: Option<i64>,
+}
+
+/// A page of the tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Page {
+    /// A later page has been read, and this one not yet.
+    Unknown,
+    Free(Part),
+    /// The whole page, followed by its changes.
+    Used(Vec<Part>),
+}
+
+impl Page {
+    pub(super) fn parts(&self) -> &[Part] {
+        match self {
+            Self::Unknown => &[],
+            Self::Free(part) => std::slice::from_ref(part),
+            Self::Used(parts) => parts,
+        }
+    }
+}
+
+/// The pages at one position of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Pages {
+    /// The position of the next message.
+    pub(super) end: u64,
+    /// The offset of the segment for the next message. `None` if it starts a new segment.
+    pub(super) active: Option<u64>,
+    pub(super) all: Vec<Page>,
+}
+
+impl Pages {
+    /// Reads the newest table. Without one, the log is read from its start.
+    pub(super) fn load(state: &Path) -> Result<Self, Trouble> {
+        let Some(file) = files(state)?.into_iter().filter(|f| is_complete(f)).max() else {
+            return Ok(Self::default());
+        };
+        let bytes = read_whole(&file)?;
+        let sound = bytes.split_last_chunk::<12>().and_then(|(table, rest)| {
+            (rest[8..] == crc32fast::hash(table).to_le_bytes()).then_some(table)
+        });
+        sound
+            .and_then(|table| Self::decode(table).ok())
+            .ok_or_else(|| Trouble::Damaged(format!("{} is invalid", file.display())))
+    }
+
+    /// Makes this table the only one, durably. `log` has the owner and the permissions for the file.
+    pub(super) fn save(&self, state: &Path, log: &Metadata) -> io::Result<()> {
+        let mut bytes = self.encode()?;
+        let checksum = crc32fast::hash(&bytes);
+        bytes.extend((bytes.len() as u64).to_le_bytes());
+        bytes.extend(checksum.to_le_bytes());
+        replace(&self.file(state), &bytes, log)
+    }
+
+    /// Deletes all other tables. sled would read an incomplete one, and refuse to start.
+    pub(super) fn delete_others(&self, state: &Path) -> io::Result<()> {
+        let mut others = files(state)?;
+        others.retain(|file| *file != self.file(state));
+        others.iter().try_for_each(fs::remove_file)
+    }
+
+    fn file(&self, state: &Path) -> PathBuf {
+        state.join(format!("{PREFIX}{:016X}", self.end))
+    }
+
+    /// Applies a message of the log.
+    pub(super) fn apply(&mut self, message: &Message<'_>, place: Place) {
+        let blob = message.number().map(|name| name as i64);
+        let blob = blob.filter(|_| kind::BLOB.contains(&message.kind));
+        let (part, page) = (Part { place, blob }, message.page as usize);
+        let new = match message.kind {
+            kind::FREE => Page::Free(part),
+            whole if kind::WHOLE.contains(&whole) => Page::Used(vec![part]),
+            change if kind::CHANGE.contains(&change) => {
+                // If the page itself is in a reused segment, a later message has all of it.
+                if let Some(Page::Used(parts)) = self.all.get_mut(page) {
+                    parts.push(part);
+                }
+                return;
+            }
+            _ => return,
+        };
+        if self.all.len() <= page {
+            self.all.resize(page + 1, Page::Unknown);
+        }
+        self.all[page] = new;
+    }
+
+    fn decode(mut bytes: &[u8]) -> engine::Result<Self> {
+        let bytes = &mut bytes;
+        let mut pages = Self {
+            end: Option::<i64>::deserialize(bytes)?.unwrap_or(0) as u64,
+            active: Option::<u64>::deserialize(bytes)?,
+            all: Vec::new(),
+        };
+        while !bytes.is_empty() {
+            let count = u8::deserialize(bytes)?;
+            let mut part = |has_size: bool| -> engine::Result<Part> {
+                let position = i64::deserialize(bytes)? as u64;
+                let (offset, blob) = match DiskPtr::deserialize(bytes)? {
+                    DiskPtr::Inline(offset) => (offset, None),
+                    DiskPtr::Blob(offset, blob) => (offset, Some(blob)),
+                };
+                let size = has_size.then(|| u64::deserialize(bytes)).transpose()?;
+                let place = Place {
+                    position,
+                    offset,
+                    size: size.unwrap_or(0),
+                };
+                Ok(Part { place, blob })
+            };
+            pages.all.push(match count {
+                0 => Page::Free(part(false)?),
+                _ => Page::Used((0..count).map(|_| part(true)).collect::<Result<_, _>>()?),
+            });
+        }
+        Ok(pages)
+    }
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = Some(self.end as i64).serialize();
+        bytes.extend(self.active.serialize());
+        for page in &self.all {
+            let count = match page {
+                Page::Used(parts) => u8::try_from(parts.len()).map_err(io::Error::other)?,
+                _ => 0,
+            };
+            bytes.push(count);
+            for Part { place, blob } in page.parts() {
+                let pointer = match blob {
+                    None => DiskPtr::Inline(place.offset),
+                    Some(blob) => DiskPtr::Blob(place.offset, *blob),
+                };
+                bytes.extend(place.position.to_le_bytes());
+                bytes.extend(pointer.serialize());
+                if count > 0 {
+                    bytes.extend(place.size.serialize());
+                }
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// sled appends `.generating` to the name while it writes a table.
+fn is_complete(file: &Path) -> bool {
+    file.extension().is_some_and(|end| end != "generating")
+}
+
+fn files(state: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(state)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(PREFIX) {
+            found.push(entry.path());
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,200 @@
+//! Replays sled's log before sled starts, because sled's own recovery destroys data:
+//!
+//! - It takes a failed read for the end of the log, and overwrites everything after it with zeros.
+//! - It keeps the first part of a batch that a failed read has interrupted.
+//! - It skips a damaged message in the middle of the log, and then returns old values.
+//! - It refuses to start after a failed write of its table of pages, or of its file `conf`.
+//!
+//! [`recover`] changes nothing until it has read the whole log without an error. It then writes the table of pages, so
+//! that sled has nothing to replay. sled still reads the last segment, and [`Tail`] keeps a copy of that.
+
+use super::files::{UNFINISHED, if_there, open_or_create, read_whole, replace, sync_folder};
+use super::log::{BATCH_PAGE, HEAD, Head, Log, MESSAGE_HEAD, SEGMENT, kind, segment_of};
+use super::pages::{Page, Pages};
+use super::synced::{self, Synced};
+use super::trouble::Trouble;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// Brings the files in `state` to the end of the last complete batch. The caller has locked `file`, which is the log. A
+/// failure or a crash at any step leaves files that give the same result.
+pub(super) fn recover(state: &Path, file: &File) -> Result<Pages, Trouble> {
+    if_there(fs::remove_file(state.join(UNFINISHED)))?;
+    if let Some(tail) = Tail::load(state)? {
+        tail.restore(file)?;
+    }
+    // The last process may have ended before its sync, and the table must not refer to data that is not durable.
+    file.sync_data()?;
+    sync_folder(state)?;
+    // After a failed sync, the kernel still returns the data that it could not write.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+
+    let (stored, synced) = (Pages::load(state)?, Synced::load(state)?);
+    let from = match stored.active {
+        Some(_) => stored.end,
+        None => stored.end.next_multiple_of(SEGMENT),
+    };
+    let log = Log::scan(file, from)?;
+    let end = log.walk(from.max(log.settled), |_, _| Ok(true))?.end;
+    if end < synced.position || end == 0 && synced.batches > 0 {
+        let reason = "the log ends before the last acknowledged write";
+        return Err(Trouble::Damaged(reason.to_owned()));
+    }
+    let mut pages = stored.clone();
+    if let Some(invalid) = replay(state, &log, &mut pages, from, end)? {
+        // A power failure can leave gaps in data that was never acknowledged.
+        if !(1..=invalid).contains(&synced.position) {
+            let reason = format!("the log has an invalid record at position {invalid}");
+            return Err(Trouble::Damaged(reason));
+        }
+        pages = stored.clone();
+        replay(state, &log, &mut pages, from, invalid)?;
+    }
+    let cut = pages.end;
+    let segment = log.segments.get(&segment_of(cut)).copied();
+    let segment = segment.filter(|_| !cut.is_multiple_of(SEGMENT));
+    if pages.all.contains(&Page::Unknown) || segment.is_none() && !cut.is_multiple_of(SEGMENT) {
+        return Err(Trouble::Damaged("a part of the log is missing".to_owned()));
+    }
+    pages.active = segment.filter(|_| cut % SEGMENT + MESSAGE_HEAD < SEGMENT);
+    if pages.active.is_none() {
+        pages.end = cut.next_multiple_of(SEGMENT);
+    }
+
+    if cut < synced.position {
+        let lowered = open_or_create(&state.join(synced::FILE))?;
+        let position = 0;
+        Synced { position, ..synced }.write(&lowered)?;
+        lowered.sync_data()?;
+    }
+    if cut == 0 {
+        // The first start may have written only a part of it.
+        if_there(fs::remove_file(state.join("conf")))?;
+    } else if pages != stored {
+        // The table comes first, because the heads of the later segments tell which gaps are harmless.
+        pages.save(state, &file.metadata()?)?;
+    }
+    pages.delete_others(state)?;
+    if end > cut || log.segments.range(cut..).next().is_some() {
+        for (_, offset) in log.segments.range(cut..).rev() {
+            log.erase(*offset)?;
+        }
+        file.sync_data()?;
+    }
+    if let Some(offset) = segment {
+        log.erase(offset + cut % SEGMENT)?;
+        file.sync_data()?;
+    }
+    Ok(pages)
+}
+
+/// Applies the complete batches between two positions. Returns the position of the first invalid message that cannot
+/// be explained by the reuse of its segment.
+pub(super) fn replay(
+    state: &Path,
+    log: &Log<'_>,
+    pages: &mut Pages,
+    from: u64,
+    end: u64,
+) -> io::Result<Option<u64>> {
+    let walked = log.walk(from, |message, place| {
+        let incomplete = match message.kind {
+            kind::BATCH => message.number().is_none_or(|last| last >= end),
+            // sled cancels the start of a batch that fails, but not the changes that it has made so far.
+            kind::CANCELED => message.page == BATCH_PAGE,
+            _ => false,
+        };
+        if incomplete || place.position >= end {
+            return Ok(false);
+        }
+        // sled deletes a blob when its page is replaced.
+        let blob = |name: u64| state.join("blobs").join(name.to_string());
+        let exists = match message.number() {
+            Some(name) if kind::BLOB.contains(&message.kind) => blob(name).try_exists()?,
+            _ => true,
+        };
+        if exists {
+            pages.apply(message, place);
+        }
+        Ok(true)
+    })?;
+    pages.end = walked.end.min(end);
+    let in_use = |position: &u64| {
+        let mut parts = pages.all.iter().flat_map(Page::parts);
+        parts.any(|part| segment_of(part.place.position) == segment_of(*position))
+    };
+    let mut invalid = walked.invalid.iter().map(|place| place.position);
+    Ok(invalid.find(in_use))
+}
+
+/// A copy of the used part of the last segment, in the file `tail`. It exists while sled starts.
+pub(super) struct Tail {
+    path: PathBuf,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl Tail {
+    const FILE: &str = "tail";
+
+    /// Copies the last segment, if sled is going to read one.
+    pub(super) fn save(state: &Path, log: &File, pages: &Pages) -> io::Result<Option<Self>> {
+        let Some(offset) = pages.active else {
+            return Ok(None);
+        };
+        let (path, mut bytes) = (
+            state.join(Self::FILE),
+            vec![0; (pages.end % SEGMENT) as usize],
+        );
+        log.read_exact_at(&mut bytes, offset)?;
+        let mut stored = [&offset.to_le_bytes()[..], &bytes].concat();
+        stored.extend(crc32fast::hash(&stored).to_le_bytes());
+        replace(&path, &stored, &log.metadata()?)?;
+        Ok(Some(Self {
+            path,
+            offset,
+            bytes,
+        }))
+    }
+
+    fn load(state: &Path) -> io::Result<Option<Self>> {
+        let path = state.join(Self::FILE);
+        let stored = if_there(read_whole(&path))?.unwrap_or_default();
+        let sound = stored.split_last_chunk::<4>();
+        let sound = sound.filter(|(rest, sum)| **sum == crc32fast::hash(rest).to_le_bytes());
+        let parts = sound.and_then(|(rest, _)| rest.split_first_chunk::<8>());
+        Ok(parts.map(|(offset, bytes)| Self {
+            path,
+            offset: u64::from_le_bytes(*offset),
+            bytes: bytes.to_vec(),
+        }))
+    }
+
+    /// Whether the log still has the copied bytes.
+    pub(super) fn is_intact(&self, log: &File) -> io::Result<bool> {
+        let mut found = vec![0; self.bytes.len()];
+        log.read_exact_at(&mut found, self.offset)?;
+        Ok(found == self.bytes)
+    }
+
+    /// Writes the copy back, and deletes it.
+    pub(super) fn restore(self, log: &File) -> io::Result<()> {
+        // An earlier release does not know the copy, and may have reused or removed the segment since.
+        if log.metadata()?.len() >= self.offset + HEAD {
+            let mut head = [0; HEAD as usize];
+            log.read_exact_at(&mut head, self.offset)?;
+            if Head::decode(&head).is_none() || self.bytes.starts_with(&head) {
+                log.write_all_at(&self.bytes, self.offset)?;
+                log.sync_data()?;
+            }
+        }
+        self.delete()
+    }
+
+    pub(super) fn delete(self) -> io::Result<()> {
+        fs::remove_file(self.path)
+    }
+}

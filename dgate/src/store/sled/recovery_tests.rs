@@ -1,0 +1,206 @@
+//! Tests that depend on the files of sled: the recovery of its log, and the space that it writes.
+
+use super::log::{BATCH_PAGE, Log, Message, Place, SEGMENT, kind};
+use super::pages::Pages;
+use super::*;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+use tempfile::TempDir;
+
+fn opened(dir: &TempDir) -> SledStore {
+    SledStore::open(dir.path(), Duration::from_secs(30)).unwrap()
+}
+
+fn write(store: &SledStore, keys: impl Iterator<Item = u32>, size: Option<usize>) {
+    // sled skips a value that is unchanged.
+    let (mut batch, fill) = (Batch::new(), store.commit.written() as u8);
+    for key in keys {
+        batch.set(
+            key.to_be_bytes().to_vec(),
+            size.map(|size| vec![fill; size]),
+        );
+    }
+    store.write(batch).and_then(|()| store.sync()).unwrap();
+}
+
+fn log_of(dir: &TempDir) -> File {
+    open::lock_log(&dir.path().join("state"), Duration::from_secs(30)).unwrap()
+}
+
+/// The kind and the place of all messages in a log.
+fn messages(file: &File) -> Vec<(u8, Place)> {
+    let mut all = Vec::new();
+    let note = |message: &Message<'_>, place| {
+        all.push((message.kind, place));
+        Ok(true)
+    };
+    Log::scan(file, 0).unwrap().walk(0, note).unwrap();
+    all
+}
+
+#[test]
+fn recovers_the_same_pages_as_sled() {
+    let (dir, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(7));
+    for round in 0..5 {
+        let store = opened(&dir);
+        for _ in 0..12 {
+            let size = [None, Some(50), Some(7000), Some(20_000)][random.usize(..4)];
+            write(&store, (0..30).map(|_| random.u32(..150)), size);
+        }
+        drop(store);
+        let (log, state) = (log_of(&dir), dir.path().join("state"));
+        let other = tempfile::tempdir().unwrap();
+        let copy = other.path().join("state");
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args([&state, &copy])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let config = engine::Config::new().path(&copy).flush_every_ms(None);
+        drop(config.segment_size(record::SEGMENT).open().unwrap());
+
+        let (own, of_sled) = (
+            recover::recover(&state, &log).unwrap(),
+            Pages::load(&copy).unwrap(),
+        );
+        let stored = Pages::load(&state).unwrap();
+        assert!(stored.all == of_sled.all, "round {round}");
+        assert_eq!((own.end, own.active), (of_sled.end, of_sled.active));
+    }
+}
+
+#[test]
+fn removes_a_batch_that_sled_has_canceled() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    write(&store, 0..10, Some(10));
+    let synced = fs::read(dir.path().join("state/synced")).unwrap();
+    write(&store, 5..200, Some(7000));
+    drop(store);
+    // This is what a failed read leaves in the middle of the second batch.
+    let log = log_of(&dir);
+    let (_, start) = messages(&log)
+        .into_iter()
+        .rfind(|(kind, _)| *kind == kind::BATCH)
+        .unwrap();
+    let canceled = Message {
+        kind: kind::CANCELED,
+        page: BATCH_PAGE,
+        payload: &[0; 8],
+    };
+    log.write_all_at(&canceled.encode(start.position), start.offset)
+        .unwrap();
+    fs::write(dir.path().join("state/synced"), synced).unwrap();
+    drop(log);
+    for round in 0..2 {
+        let store = opened(&dir);
+        let size = |key: u32| {
+            store
+                .get(&key.to_be_bytes())
+                .unwrap()
+                .map(|value| value.len())
+        };
+        assert_eq!(
+            (size(7), size(150), size(300)),
+            (Some(10), None, (round > 0).then_some(1))
+        );
+        write(&store, 300..301, Some(1));
+    }
+}
+
+#[test]
+fn reports_damage_in_the_middle_of_the_log_and_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = opened(&dir);
+    write(&store, 0..8, Some(8000));
+    for key in 1..120 {
+        write(&store, key * 8..key * 8 + 8, Some(3000));
+    }
+    drop(store);
+    let log = log_of(&dir);
+    let (segments, mut pages) = (Log::scan(&log, 0).unwrap(), Pages::default());
+    recover::replay(dir.path(), &segments, &mut pages, 0, u64::MAX).unwrap();
+    // The last record in use of an early segment that has others. sled would skip it without an error.
+    let parts = pages.all.iter().flat_map(pages::Page::parts);
+    let mut used: Vec<_> = parts.map(|part| part.place).collect();
+    used.sort_by_key(|place| place.position);
+    let mut by_segment = used.chunk_by(|a, b| a.position / SEGMENT == b.position / SEGMENT);
+    let place = *by_segment
+        .find(|all| all.len() > 1)
+        .unwrap()
+        .last()
+        .unwrap();
+    assert!(place.position < segments.settled);
+    log.write_all_at(b"damage", place.offset).unwrap();
+    drop(log);
+    let before = fs::read(dir.path().join("state/db")).unwrap();
+    match SledStore::open(dir.path(), Duration::from_secs(30)) {
+        Err(StoreError::Damaged {
+            moved_to: Some(to), ..
+        }) => {
+            assert!(fs::read(to.join("db")).unwrap() == before);
+        }
+        other => panic!("{:?}", other.err()),
+    }
+}
+
+#[test]
+fn ignores_a_table_of_pages_that_sled_has_not_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&opened(&dir), 0..10, Some(10));
+    fs::write(
+        dir.path().join("state/snap.00000000FFFFFFFF.generating"),
+        "cut",
+    )
+    .unwrap();
+    assert!(opened(&dir).get(&7_u32.to_be_bytes()).unwrap().is_some());
+}
+
+#[test]
+fn sled_writes_less_than_the_check_for_free_space_expects() {
+    for (count, size) in [(4000_u32, 1000_usize), (600, CHUNK), (4, 1 << 20)] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = opened(&dir);
+        let inner = store.inner.read().clone().unwrap();
+        // New entries, every second one replaced, and all deleted.
+        for (step, new, old) in [(1, Some(size), 0), (2, Some(size), size), (1, None, size)] {
+            let keys = count as usize / step;
+            let (before, log) = (inner.db.position(), inner.length().unwrap());
+            write(&store, (0..count).step_by(step), new);
+            let bytes = keys * (4 + new.unwrap_or(0) + old);
+            let expected = space::needed(keys, bytes as u64, log) - space::MARGIN / 2;
+            let written = inner.db.position() - before;
+            assert!(
+                written < expected,
+                "{count} of {size}, {new:?}: {written} of {expected}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_deletion_needs_room_for_the_values_that_it_removes() {
+    let dir = tempfile::tempdir().unwrap();
+    let free = Arc::new(AtomicU64::new(1 << 30));
+    let asked = free.clone();
+    let space = Space::new(move |_| {
+        Ok(space::Free {
+            bytes: asked.load(Relaxed),
+            read_only: false,
+        })
+    });
+    let store = SledStore::open_with(dir.path(), Duration::ZERO, space).unwrap();
+    write(&store, 0..1, Some(2 << 20));
+    write(&store, 1..50, Some(100));
+    free.store(space::MARGIN + (1 << 20), Relaxed);
+    let mut large = Batch::new();
+    large.delete(0_u32.to_be_bytes());
+    assert!(matches!(store.write(large), Err(StoreError::Full { .. })));
+    write(&store, 1..50, None);
+    free.store(1 << 30, Relaxed);
+    write(&store, 0..1, None);
+}

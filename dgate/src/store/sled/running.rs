@@ -1,0 +1,80 @@
+//! A running sled, with protection against what it does after a failed write: it may wait forever, and it panics when
+//! it is dropped.
+
+use super::{engine, guarded};
+use std::io;
+use std::ops::Deref;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// The longest time for which a call waits for a write that has already failed.
+const WATCH: Duration = Duration::from_millis(500);
+
+/// An open database. The fields are `None` only while it is dropped.
+pub(super) struct Running {
+    db: Option<engine::Db>,
+    watcher: Option<(Sender<()>, JoinHandle<()>)>,
+}
+
+impl Running {
+    pub(super) fn start(config: &engine::Config) -> engine::Result<Self> {
+        let db = guarded(|| config.open())?;
+        let context = db.context.clone();
+        let mut running = Self {
+            db: Some(db),
+            watcher: None,
+        };
+        let (stop, stopped) = mpsc::channel();
+        let watch = move || {
+            while stopped.recv_timeout(WATCH) == Err(RecvTimeoutError::Timeout) {
+                // If the first write of a batch fails, sled does not wake the threads that wait for it. This call does.
+                if context.global_error().is_err() {
+                    let _ = context.pagecache.log.make_stable(i64::MAX);
+                }
+            }
+            release(context);
+        };
+        let thread = std::thread::Builder::new().name("dgate-storage".to_owned());
+        let thread: io::Result<_> = thread.spawn(watch);
+        running.watcher = Some((stop, thread?));
+        Ok(running)
+    }
+
+    /// Whether a write has failed. sled writes nothing after that.
+    pub(super) fn has_stopped_writing(&self) -> bool {
+        self.context.global_error().is_err()
+    }
+
+    /// The position up to which the log has been written.
+    pub(super) fn position(&self) -> u64 {
+        (self.context.pagecache.log.stable_offset() + 1) as u64
+    }
+}
+
+impl Deref for Running {
+    type Target = engine::Db;
+
+    fn deref(&self) -> &engine::Db {
+        self.db.as_ref().expect("only `drop` takes it")
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // This flushes, so the watcher must still run.
+        release(self.db.take());
+        if let Some((stop, thread)) = self.watcher.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The last handle of sled syncs the log, and panics if that fails. Nothing acknowledged depends on this sync.
+fn release<T>(handle: T) {
+    let _ = guarded(|| {
+        drop(handle);
+        Ok(())
+    });
+}

@@ -1,0 +1,53 @@
+//! The file `synced` tells how far the log was acknowledged. Without it, a damaged end of the log looks like an
+//! interrupted write.
+//!
+//! It has the number of batches and a checksum, then the position in the log and a checksum of both. The second part
+//! may be missing or outdated, and its checksum then does not match. The file itself is not synced: after a power
+//! failure, the numbers may be too low, but never too high.
+
+use super::files::{if_there, read_whole};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+pub(super) const FILE: &str = "synced";
+
+/// What the disk has confirmed. 0 means unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Synced {
+    pub(super) batches: u64,
+    /// The log reaches at least this position.
+    pub(super) position: u64,
+}
+
+impl Synced {
+    pub(super) fn load(state: &Path) -> io::Result<Self> {
+        let bytes = if_there(read_whole(&state.join(FILE)))?.unwrap_or_default();
+        let number = |at: usize| {
+            let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
+            found.map_or(0, |found| u64::from_le_bytes(*found))
+        };
+        let (batches, position) = (number(0), number(12));
+        let valid = Self { batches, position }.encode();
+        let if_valid = |size: usize, number| match bytes.starts_with(&valid[..size]) {
+            true => number,
+            false => 0,
+        };
+        Ok(Self {
+            batches: if_valid(12, batches),
+            position: if_valid(24, position),
+        })
+    }
+
+    pub(super) fn write(self, file: &File) -> io::Result<()> {
+        file.write_all_at(&self.encode(), 0)
+    }
+
+    fn encode(self) -> Vec<u8> {
+        let (batches, position) = (self.batches.to_le_bytes(), self.position.to_le_bytes());
+        let checksum = |bytes: &[u8]| crc32fast::hash(bytes).to_le_bytes();
+        let both = checksum(&[batches, position].concat());
+        [&batches[..], &checksum(&batches), &position, &both].concat()
+    }
+}

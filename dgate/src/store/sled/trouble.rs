@@ -1,0 +1,43 @@
+//! Why a store does not open. It separates damaged data from a disk that has failed for the moment.
+
+use super::engine;
+use std::io::{self, ErrorKind};
+
+/// The failure of one attempt to open or compact a store.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// The files were read without an error, and their content is wrong.
+    Damaged(String),
+    /// The format that was found.
+    Version(String),
+    /// Another process has sled's log open.
+    Locked,
+    /// Says nothing about the data.
+    Io(io::Error),
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<engine::Error> for Trouble {
+    fn from(error: engine::Error) -> Self {
+        let is_cut = |error: &io::Error| {
+            matches!(
+                error.kind(),
+                ErrorKind::UnexpectedEof | ErrorKind::InvalidData
+            )
+        };
+        match error {
+            // sled has no error kind for this.
+            engine::Error::Io(error) if error.to_string().contains("could not acquire lock") => {
+                Self::Locked
+            }
+            engine::Error::Io(error) if !is_cut(&error) => Self::Io(error),
+            engine::Error::Unsupported(found) => Self::Version(found),
+            other => Self::Damaged(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! `dgate storage compact`.
+
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+use super::faults::{assert_complete, fill};
+use super::{Disk, open};
+use dgate::store::{Batch, Store};
+use dgate_tests::process::Place;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
+
+fn place_for(storage: &Path) -> Place {
+    let config = serde_json::json!({"version": 1, "storage": {"path": storage}});
+    Place::new().file("dgate.yaml", &config.to_string())
+}
+
+fn log_size(storage: &Path) -> u64 {
+    storage.join("state/db").metadata().unwrap().len()
+}
+
+#[test]
+fn gives_back_the_space_of_deleted_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+    for n in 0..1000 {
+        puts.put(format!("{n:04}"), vec![n as u8; 4000]);
+        if n >= 100 {
+            deletes.delete(format!("{n:04}"));
+        }
+    }
+    store
+        .write(puts)
+        .and_then(|()| store.write(deletes))
+        .unwrap();
+    store.close().unwrap();
+    let before = log_size(dir.path());
+
+    let place = place_for(dir.path());
+    let done = place.run(&["storage", "compact"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert!(
+        done.stdout.contains("MiB before") && done.stdout.contains("MiB after"),
+        "{done:?}"
+    );
+    let after = log_size(dir.path());
+    assert!(
+        after < before / 4 && after <= 1 << 20,
+        "{before} before, {after} after"
+    );
+    assert_eq!(place.run(&["storage", "compact"]).code, Some(0));
+    assert!(log_size(dir.path()) <= after);
+
+    // The store also keeps what is written afterwards.
+    for last in [b"1", b"2"] {
+        let (store, mut batch) = (open(dir.path()), Batch::new());
+        for n in 0..1000 {
+            let kept = (n < 100).then(|| vec![n as u8; 4000]);
+            assert!(
+                store.get(format!("{n:04}").as_bytes()).unwrap() == kept,
+                "{n}"
+            );
+        }
+        assert_eq!(store.get(b"last").unwrap().is_some(), last == b"2");
+        batch.put("last", last.to_vec());
+        store.write(batch).and_then(|()| store.close()).unwrap();
+    }
+}
+
+#[test]
+fn keeps_owners_and_permissions() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(dir.path());
+    let log = dir.path().join("state/db");
+    fs::set_permissions(&log, Permissions::from_mode(0o660)).unwrap();
+    // This works only for root. For other users, the files keep their owner.
+    let _ = Command::new("chown")
+        .args(["-R", "4321:4321"])
+        .arg(dir.path())
+        .output();
+    let before = log.metadata().unwrap();
+    assert_eq!(
+        place_for(dir.path()).run(&["storage", "compact"]).code,
+        Some(0)
+    );
+    let after = log.metadata().unwrap();
+    assert!(after.len() < before.len());
+    assert_eq!(after.mode(), before.mode());
+    for file in fs::read_dir(dir.path().join("state")).unwrap() {
+        let file = file.unwrap().metadata().unwrap();
+        assert_eq!((file.uid(), file.gid()), (before.uid(), before.gid()));
+    }
+}
+
+#[test]
+fn refuses_a_storage_that_is_in_use_or_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("storage");
+    let done = place_for(&path).run(&["storage", "compact"]);
+    assert!(
+        done.code == Some(1) && done.stderr.contains("there is no storage"),
+        "{done:?}"
+    );
+    assert!(!path.exists());
+    let _store = open(&path);
+    let done = place_for(&path).run(&["storage", "compact"]);
+    assert!(
+        done.code == Some(1) && done.stderr.contains("stop the gateway"),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn refuses_a_disk_without_room_for_the_copy() {
+    let Some(disk) = Disk::new() else {
+        eprintln!("SKIPPED: no file system may be mounted here (that takes root)");
+        return;
+    };
+    let path = disk.0.path().join("storage");
+    fill(&path);
+    let free = open(&path).disk().unwrap().free as usize;
+    fs::write(disk.0.path().join("other"), vec![0; free - (7 << 20)]).unwrap();
+    let done = place_for(&path).run(&["storage", "compact"]);
+    assert!(
+        done.code == Some(1) && done.stderr.contains("room for a copy"),
+        "{done:?}"
+    );
+    assert_complete(&path, 9, "after the refusal");
+}

@@ -1,0 +1,274 @@
+//! The real store on a disk that fails: at its creation, its start, its writes, its end, and its compaction.
+//!
+//! Another process works on the store while one of its system calls fails. The next start must then have every
+//! acknowledged batch, and no part of another one. The tests try each of the first calls and a sample of the later
+//! ones. With `DGATE_ALL_FAULTS=1`, they try every call.
+
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+use super::{DIRECTORY, PATIENCE, number, open, said, say};
+use dgate::store::{Batch, MemoryStore, SledStore, Store, StoreError};
+use dgate_tests::process::Place;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The batches in a store that is not new, and the number that the other process adds.
+const STORED: u64 = 9;
+const ADDED: u64 = 3;
+
+/// Batch number `n`. Every third one is too large to wait in memory.
+fn batch(n: u64) -> Batch {
+    let mut batch = Batch::new();
+    batch.put("last", n.to_be_bytes());
+    let size = if n.is_multiple_of(3) { 70_000 } else { 900 };
+    for key in 0..4 {
+        batch.put(format!("{n:02}/{key}"), vec![n as u8; size]);
+    }
+    batch.delete(format!("{:02}/1", n.saturating_sub(3)));
+    batch
+}
+
+type Content = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn content(store: &dyn Store) -> Result<Content, StoreError> {
+    let mut all = Vec::new();
+    store.scan(b"", None, &mut |key, value| {
+        all.push((key.to_vec(), value.to_vec()));
+        true
+    })?;
+    Ok(all)
+}
+
+fn expected(last: u64) -> Content {
+    let model = MemoryStore::new();
+    (1..=last).for_each(|n| model.write(batch(n)).unwrap());
+    content(&model).unwrap()
+}
+
+/// Writes the first batches, with a restart in between so that the next start has a table of pages and a log after it.
+pub(super) fn fill(dir: &Path) {
+    for batches in [1..=3, 4..=STORED] {
+        let store = open(dir);
+        for n in batches {
+            store.write(batch(n)).and_then(|()| store.sync()).unwrap();
+        }
+        store.close().unwrap();
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(copied.unwrap().success());
+}
+
+#[test]
+#[ignore = "a part in the tests of this file"]
+fn role_of_a_writer() {
+    let Some(dir) = std::env::var_os(DIRECTORY) else {
+        return;
+    };
+    let Ok(store) = SledStore::open(Path::new(&dir), PATIENCE) else {
+        return;
+    };
+    let Ok(last) = store.get(b"last") else {
+        return;
+    };
+    let mut last = last.map_or(0, |n| u64::from_be_bytes(n.try_into().unwrap()));
+    for n in last + 1..=last + ADDED {
+        let written = store.write(batch(n));
+        last += u64::from(written.is_ok());
+        match written.and_then(|()| store.sync()) {
+            Ok(()) => say(n),
+            Err(StoreError::Failed { .. }) => {
+                assert!(matches!(
+                    store.write(batch(n)),
+                    Err(StoreError::Failed { .. })
+                ));
+                assert!(matches!(store.sync(), Err(StoreError::Failed { .. })));
+                break;
+            }
+            // Only a read can fail without consequences, before the write has changed anything.
+            Err(error) => {
+                assert!(
+                    last < n && std::env::var("FAULT_CALLS").unwrap() == "read",
+                    "{error}"
+                );
+                break;
+            }
+        }
+    }
+    // A read may fail, but its result must be right.
+    assert!(content(&store).ok().is_none_or(|all| all == expected(last)));
+    let _ = store.close();
+}
+
+/// The library, and the calls that it makes fail.
+struct Faults {
+    dir: tempfile::TempDir,
+    calls: &'static str,
+    kind: &'static str,
+}
+
+impl Faults {
+    fn new(calls: &'static str, kind: &'static str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("disk.c"), include_str!("failing_disk.c")).unwrap();
+        let mut cc = Command::new("cc");
+        cc.args(["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"]);
+        assert!(cc.current_dir(&dir).status().unwrap().success());
+        fill(&dir.path().join("filled"));
+        Self { dir, calls, kind }
+    }
+
+    fn filled(&self) -> PathBuf {
+        self.dir.path().join("filled")
+    }
+
+    /// Calls `run` with the variables for one failing call after the other. It returns the stderr of its process.
+    fn each(&self, mut run: impl FnMut(&[(&str, &str)]) -> String) {
+        let library = self.dir.path().join("disk.so");
+        let all = self.calls == "scan" || std::env::var_os("DGATE_ALL_FAULTS").is_some();
+        let mut at = 1;
+        while run(&[
+            ("LD_PRELOAD", library.to_str().unwrap()),
+            ("FAULT_CALLS", self.calls),
+            ("FAULT_KIND", self.kind),
+            ("FAULT_AT", &at.to_string()),
+        ])
+        .contains("fault injected")
+        {
+            at += if all { 1 } else { 1 + at / 4 };
+        }
+        assert!(at > 1, "no call has failed");
+    }
+
+    /// Lets the writer work on a new or a filled store.
+    fn hit_the_writer(&self, filled: bool) {
+        self.each(|variables| {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("storage");
+            if filled {
+                copy(&self.filled(), &path);
+            }
+            let done = Command::new(std::env::current_exe().unwrap())
+                .args([
+                    "--ignored",
+                    "--exact",
+                    "--nocapture",
+                    "store::faults::role_of_a_writer",
+                ])
+                .env(DIRECTORY, &path)
+                .envs(variables.iter().copied())
+                .output()
+                .unwrap();
+            let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
+            let context = format!("{variables:?}\n{stderr}");
+            assert!(matches!(done.status.code(), Some(0 | 9)), "{context}");
+            let stdout = String::from_utf8_lossy(&done.stdout);
+            let before = if filled { STORED } else { 0 };
+            let acknowledged = stdout.lines().filter_map(said).max().unwrap_or(before);
+            if !stderr.contains("fault injected") {
+                assert_eq!(acknowledged, before + ADDED, "{context}");
+            }
+            assert_complete(&path, acknowledged, &context);
+            stderr
+        });
+    }
+
+    fn hit_the_compaction(&self) {
+        self.each(|variables| {
+            let place = variables.iter().fold(Place::new(), |place, (name, value)| {
+                place.variable(name, value)
+            });
+            let path = place.path().join("storage");
+            let config = serde_json::json!({"version": 1, "storage": {"path": path}});
+            place.write("dgate.yaml", &config.to_string());
+            copy(&self.filled(), &path);
+            let done = place.run(&["storage", "compact"]);
+            let context = format!("{variables:?}\n{done:?}");
+            assert!(matches!(done.code, Some(0 | 1 | 9)), "{context}");
+            assert!(
+                done.code == Some(0) || done.stderr.contains("fault injected"),
+                "{context}"
+            );
+            assert_complete(&path, STORED, &context);
+            assert!(!path.join("state/unfinished").exists(), "{context}");
+            done.stderr
+        });
+    }
+}
+
+/// The store has the acknowledged batches, and maybe all of the next one.
+pub(super) fn assert_complete(path: &Path, acknowledged: u64, context: &str) {
+    let store = SledStore::open(path, PATIENCE).unwrap_or_else(|e| panic!("{e}: {context}"));
+    let last = number(&store, "last");
+    assert!(
+        [acknowledged, acknowledged + 1].contains(&last),
+        "{last} of {acknowledged}: {context}"
+    );
+    assert!(content(&store).unwrap() == expected(last), "{context}");
+    store.close().unwrap();
+}
+
+#[test]
+fn a_failed_read_of_a_segment_loses_nothing() {
+    Faults::new("scan", "once").hit_the_writer(true);
+}
+
+#[test]
+fn a_failed_read_loses_nothing() {
+    Faults::new("read", "once").hit_the_writer(true);
+}
+
+#[test]
+fn a_read_that_ends_early_loses_nothing() {
+    Faults::new("read", "short").hit_the_writer(true);
+    Faults::new("scan", "short").hit_the_writer(true);
+}
+
+#[test]
+fn reads_that_keep_failing_lose_nothing() {
+    Faults::new("read", "forever").hit_the_writer(true);
+}
+
+#[test]
+fn a_torn_write_loses_nothing() {
+    Faults::new("write", "short").hit_the_writer(true);
+}
+
+#[test]
+fn a_failed_sync_loses_nothing() {
+    Faults::new("sync", "once").hit_the_writer(true);
+}
+
+#[test]
+fn a_failed_rename_deletion_or_listing_loses_nothing() {
+    Faults::new("name", "once").hit_the_writer(true);
+}
+
+#[test]
+fn a_disk_that_stops_writing_loses_nothing() {
+    Faults::new("change", "forever").hit_the_writer(true);
+}
+
+#[test]
+fn a_failed_first_start_does_not_prevent_the_next_one() {
+    Faults::new("write", "short").hit_the_writer(false);
+    Faults::new("change", "kill").hit_the_writer(false);
+}
+
+#[test]
+fn a_failed_compaction_loses_nothing() {
+    Faults::new("change", "once").hit_the_compaction();
+}
+
+#[test]
+fn a_compaction_with_a_failed_read_loses_nothing() {
+    Faults::new("read", "once").hit_the_compaction();
+}
+
+#[test]
+fn an_interrupted_compaction_loses_nothing() {
+    Faults::new("change", "kill").hit_the_compaction();
+}
