@@ -2,15 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
+mod counters;
 #[cfg(target_os = "linux")]
 mod faults;
 mod files;
+mod forming;
 #[path = "../../dgate/src/cluster/simulation/history.rs"]
 mod history;
 #[cfg(target_os = "linux")]
 mod load;
 #[cfg(target_os = "linux")]
 mod namespaces;
+mod recovery;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};
 use dgate_tests::gateway::call;
@@ -107,6 +110,41 @@ async fn members(process: &Process, change: &str, body: Value) {
     .await;
 }
 
+async fn is_ready(process: &Process) -> bool {
+    get(process.admin_addr(), "/readyz").await.status == 200
+}
+
+async fn ready(process: &Process) {
+    poll_until(3 * DEADLINE, "readiness", async || is_ready(process).await).await;
+}
+
+/// Waits until a node is not ready for this reason.
+async fn not_ready(process: &Process, reason: &str) {
+    poll_until(2 * DEADLINE, reason, async || {
+        let answer = get(process.admin_addr(), "/readyz").await;
+        answer.status == 503 && answer.text().contains(reason)
+    })
+    .await;
+}
+
+/// Waits until a node lists this many voters, and no other members.
+async fn has_voters(process: &Process, count: usize) {
+    poll_until(3 * DEADLINE, "the voters", async || {
+        let status = ask(process, "GET", "cluster", None).await.json();
+        let nodes = status["nodes"].as_array().unwrap();
+        let votes = |node: &Value| {
+            node["reachable"] == true && (node["role"] == "leader" || node["role"] == "follower")
+        };
+        status["problem"].is_null() && nodes.len() == count && nodes.iter().all(votes)
+    })
+    .await;
+}
+
+fn without_volume(place: Place) -> Place {
+    std::fs::remove_dir_all(place.path().join("data")).unwrap();
+    place
+}
+
 /// Adds node 2 as a learner, so that the first node leads throughout.
 async fn learner(first: &Process, address: &str) -> Process {
     let second = node(2, address, json!({}));
@@ -118,6 +156,7 @@ async fn learner(first: &Process, address: &str) -> Process {
             == 200
     })
     .await;
+    ready(&second).await;
     second
 }
 
@@ -303,9 +342,9 @@ async fn a_storage_can_move_but_no_other_storage_takes_its_place() {
         let other = node(id, &address, more);
         first.wait_for_line(message);
         change(&first, "namespace/later", json!({"tags": [id.to_string()]})).await;
-        assert_eq!(
+        assert_ne!(
             ask(&other, "GET", "namespace/later", None).await.status,
-            404
+            200
         );
         other.kill();
     }

@@ -128,6 +128,8 @@ kinds! {
     UpstreamTimeout = 504 "upstream_timeout" Upstream "The upstream did not answer in time";
     /// The request came back to this gateway.
     LoopDetected = 508 "loop_detected" Gateway "The request came back to this gateway";
+    /// A new node of a cluster does not know all routes yet. Another node can answer the request.
+    NotReady = 503 "not_ready" Gateway "The gateway does not have its configuration yet";
 }
 
 impl ErrorKind {

@@ -27,6 +27,39 @@ pub(super) async fn status(State(shared): State<Shared>) -> Answer {
     Ok(Json(cluster.status().await).into_response())
 }
 
+/// Whether this node is ready as a part of its cluster, and what is wrong.
+pub(super) fn readiness(shared: &Shared) -> (bool, Option<String>) {
+    let Some(cluster) = shared.gateway.cluster() else {
+        return (true, None);
+    };
+    match cluster.why_not_ready() {
+        Some(reason) => (false, Some(reason)),
+        None => (true, cluster.warning()),
+    }
+}
+
+/// Rejects calls on the state while this node has none. Their answers would say that nothing exists, and a backup would
+/// be empty. `path` is below `/api/v1`.
+pub(super) fn without_state(shared: &Shared, path: &str) -> Option<Refusal> {
+    let cluster = shared
+        .gateway
+        .cluster()
+        .filter(|cluster| !cluster.has_state())?;
+    if matches!(
+        path.split('/').nth(1),
+        Some("cluster" | "logs" | "stats" | "plugin" | "schema")
+    ) {
+        return None;
+    }
+    let reason = cluster.why_not_ready().unwrap_or_default();
+    let detail = format!("this node has no state yet, so ask another node: {reason}");
+    Some(Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "no_quorum",
+        detail,
+    ))
+}
+
 /// Adds the role and the progress of this node to the body of `/readyz`.
 pub(super) fn with_summary(shared: &Shared, mut body: serde_json::Value) -> serde_json::Value {
     if let Some(cluster) = shared.gateway.cluster() {
@@ -54,7 +87,7 @@ pub(super) async fn change(
     headers: HeaderMap,
     bytes: Result<Bytes, BytesRejection>,
 ) -> Answer {
-    let cluster = shared.gateway.cluster().ok_or_else(none)?.clone();
+    let cluster = shared.gateway.cluster().ok_or_else(none)?;
     let Node { id, address } = typed_at(&body(&headers, bytes)?, "").map_err(Refusal::invalid)?;
     let change = match (&*change, address) {
         ("add", Some(address)) => Change::Add { id, address },

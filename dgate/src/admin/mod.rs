@@ -311,7 +311,7 @@ impl Running {
 
     /// A function with which another thread reports an error like [`Self::set_reload`].
     #[cfg(feature = "cluster")]
-    pub(crate) fn reload_failure(&self) -> impl FnOnce(String) + Send + use<> {
+    pub(crate) fn reload_failure(&self) -> impl Fn(String) + Send + Sync + use<> {
         let status = self.status.clone();
         move |error| *status.reload.lock() = Some(error)
     }
@@ -463,6 +463,8 @@ fn credential_calls() -> Router<Shared> {
 async fn guard(State(shared): State<Shared>, req: Request, next: Next) -> Response {
     let consistent = resources::asks_for_consistency(req.uri());
     let refused = refused(&shared.policy.load().config, &req);
+    #[cfg(feature = "cluster")]
+    let refused = refused.or_else(|| cluster::without_state(&shared, req.uri().path()));
     let mut response = match refused {
         Some(refusal) => refusal.into_response(),
         None => match resources::caught_up(&shared, consistent).await {
@@ -531,15 +533,24 @@ async fn ready(State(shared): State<Shared>) -> Response {
         }
         .into();
     }
-    // A new node of a cluster has nothing to serve until it has the state of the others.
-    let log = control.ledger().log();
-    let waits = log.is_some_and(|log| !log.has_state());
-    if let Some(problem) = log.and_then(|log| log.problem()) {
-        checks["cluster"] = why(problem).into();
-    } else if waits {
-        checks["cluster"] = "waiting for the state of the cluster".into();
+    // Traffic needs no disk, so the gateway stays ready.
+    if let Some(refusal) = control
+        .ledger()
+        .storage()
+        .0
+        .disk()
+        .and_then(|disk| disk.refusal)
+    {
+        checks["storage"] = why(refusal.to_string()).into();
     }
-    let waits = waits || log.is_some() && control.stale().is_some_and(|stale| stale.serving == 0);
+    #[cfg(feature = "cluster")]
+    let (is_current, problem) = cluster::readiness(&shared);
+    #[cfg(not(feature = "cluster"))]
+    let (is_current, problem) = (true, None);
+    if let Some(problem) = problem {
+        checks["cluster"] = why(problem).into();
+    }
+    let waits = !is_current;
     let body = json!({
         "ready": !draining && !waits,
         "revision": control.state().revision(),

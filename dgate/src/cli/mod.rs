@@ -9,6 +9,8 @@ mod dev;
 mod healthcheck;
 #[cfg(feature = "js")]
 mod module;
+#[cfg(feature = "cluster")]
+mod recover;
 mod serve;
 #[cfg(feature = "sled")]
 mod storage;

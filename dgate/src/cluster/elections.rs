@@ -35,7 +35,7 @@ impl Cluster {
         let lease = self.lease().await;
         let is_free = lease.is_some_and(|(follows, left)| !follows || left.is_zero());
         match self.log.clone().get_log_state().await {
-            Ok(log) if is_free && self.machine.has_state() => Standing::Votes {
+            Ok(log) if is_free && self.failure().is_none() => Standing::Votes {
                 last: log.last_log_id.map(Into::into),
             },
             _ => Standing::Refuses,

@@ -8,7 +8,7 @@ use super::host;
 use crate::ledger::Ledger;
 use parking_lot::Mutex;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,6 +25,9 @@ pub(super) struct Flush {
     unsynced: Mutex<Vec<(u64, Instant)>>,
     turn: tokio::sync::Mutex<()>,
     applied: Notify,
+    /// Why a sync has failed.
+    failure: OnceLock<String>,
+    failed: Notify,
 }
 
 impl Flush {
@@ -34,6 +37,8 @@ impl Flush {
             unsynced: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             applied: Notify::new(),
+            failure: OnceLock::new(),
+            failed: Notify::new(),
         }
     }
 
@@ -71,15 +76,29 @@ impl Flush {
         loop {
             self.applied.notified().await;
             tokio::time::sleep(DELAY).await;
-            // After a failure, the store rejects the next write, which stops the node with the reason.
+            // A failure stops the node through `failed`.
             let _ = self.sync().await;
         }
+    }
+
+    /// Why a sync has failed.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+
+    /// Returns when a sync has failed. openraft does not notice that, because it does not wait for these syncs.
+    pub(super) async fn failed(&self) {
+        self.failed.notified().await;
     }
 
     async fn sync(&self) -> io::Result<()> {
         let ledger = self.ledger.clone();
         host::blocking(move || ledger.sync())
             .await?
-            .map_err(io::Error::other)
+            .map_err(|error| {
+                let _ = self.failure.set(error.to_string());
+                self.failed.notify_one();
+                io::Error::other(error)
+            })
     }
 }

@@ -1,99 +1,186 @@
-//! How a node joins by its seeds, and tells the cluster its address and its kinds of commands at each start.
+//! How a node joins by its seeds, tells the cluster its address and its kinds of commands at each start, and keeps
+//! looking for members and other clusters.
 
 use super::Cluster;
-use super::peers::CallError;
+use super::discovery::{Answer, Contact};
 use super::wire::{Change, Changed};
 use crate::store::Batch;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Set until a node that joined by `seeds` has got its vote.
 const JOINING: &[u8] = b"raft/joining";
 
+/// How often a node asks its seeds while all is well.
+const CALM: Duration = Duration::from_secs(10);
+
 impl Cluster {
-    /// Asks the leader to accept this node, until it does.
+    /// Runs as long as the node.
     pub(super) async fn take_part(self: Arc<Self>) {
-        let store = self.control.ledger().storage().0.clone();
-        let mut joining = matches!(store.get(JOINING), Ok(Some(_)));
-        if !self.machine.has_state() {
-            if self.config.seeds.is_empty() {
-                tracing::info!(
-                    id = self.id,
-                    address = self.me.address,
-                    "waiting until `dgate cluster add` adds this node"
-                );
-                return;
+        let mut is_known = self.prepare_joining();
+        let (mut searched, mut strangers) = (None::<Instant>, BTreeSet::new());
+        self.survey(self.times.survey).await;
+        loop {
+            is_known &= !self.is_dropped();
+            if !is_known || self.is_unsettled() || searched.is_none_or(|at| at.elapsed() >= CALM) {
+                let contacts = self.discover().await;
+                searched = Some(Instant::now());
+                self.compare_clusters(&contacts).await;
+                self.name_strangers(&contacts, &mut strangers);
+                self.progress.has_looked.store(true, Relaxed);
+                is_known = is_known || self.enter(&contacts).await;
             }
-            joining = true;
-            let mut batch = Batch::new();
-            batch.put(JOINING, "");
-            let _ = store.write(batch);
+            let hurries = !is_known && !self.machine.has_state() || self.wants_vote();
+            let is_refused = self.refused.lock().is_some();
+            sleep(Duration::from_millis(if hurries && !is_refused {
+                200
+            } else {
+                1000
+            }))
+            .await;
         }
-        while !self.is_removed() {
-            let has_state = self.machine.has_state();
-            let change = Change::Join {
-                id: self.id,
-                member: self.me.clone(),
-                vote: joining && has_state,
-            };
-            let refused = match self.ask_anybody(&change).await {
-                Ok(Changed::Done { voter }) if voter || !joining => {
-                    let mut batch = Batch::new();
-                    batch.delete(JOINING);
-                    let _ = store.write(batch);
-                    *self.refused.lock() = None;
-                    tracing::info!(id = self.id, "this node is a member of the cluster");
-                    return;
-                }
-                Ok(Changed::Refused(reason)) => {
-                    Some(format!("the cluster does not accept this node: {reason}"))
-                }
-                Err(error) if !has_state => {
+    }
+
+    /// Returns true if this node asks nobody, because it waits for `dgate cluster add`.
+    fn prepare_joining(&self) -> bool {
+        if self.machine.has_state() || self.config.expect.is_some() {
+            return false;
+        }
+        if self.config.seeds.is_empty() {
+            let (id, address) = (self.id, &self.me.address);
+            tracing::info!(
+                id,
+                address,
+                "waiting until `dgate cluster add` adds this node"
+            );
+            return true;
+        }
+        let mut batch = Batch::new();
+        batch.put(JOINING, "");
+        let _ = self.control.ledger().storage().0.write(batch);
+        false
+    }
+
+    fn wants_vote(&self) -> bool {
+        matches!(self.control.ledger().storage().0.get(JOINING), Ok(Some(_)))
+    }
+
+    /// Whether a member is missing, or this cluster may be a second one.
+    fn is_unsettled(&self) -> bool {
+        let members = self.members();
+        members.nodes().count() == 1
+            || members.nodes().any(|(id, _)| self.is_unreachable(*id))
+            || self.rival.lock().is_some()
+    }
+
+    /// Logs the seeds that do not accept this node. The operator must see that mistake even if the cluster works.
+    fn name_strangers(&self, contacts: &[Contact], known: &mut BTreeSet<String>) {
+        let reason = |contact: &Contact| match &contact.answer {
+            Answer::Foreign(_) => Some(format!(
+                "{} and this node have the data of different clusters",
+                contact.address
+            )),
+            Answer::Silent(error @ super::peers::CallError::Rejected(..)) => {
+                Some(error.to_string())
+            }
+            _ => None,
+        };
+        let seeds = contacts.iter().filter(|contact| contact.is_seed);
+        let found: BTreeSet<_> = seeds.filter_map(reason).collect();
+        for error in found.difference(known).filter(|_| self.machine.has_state()) {
+            tracing::error!(error, "a seed does not accept this node");
+        }
+        *known = found;
+    }
+
+    /// Takes the next step into the cluster. Returns true when nothing is left to ask for.
+    async fn enter(&self, contacts: &[Contact]) -> bool {
+        if self.is_removed() && !self.is_dropped() {
+            return true;
+        }
+        let has_state = self.machine.has_state();
+        if !has_state
+            && contacts
+                .iter()
+                .all(|contact| contact.with_state().is_none())
+        {
+            self.wait_for_a_cluster(contacts).await;
+            return false;
+        }
+        self.stop_founding().await;
+        *self.waiting.lock() = None;
+        let wants_vote = self.wants_vote();
+        let change = Change::Join {
+            id: self.id,
+            member: self.me.clone(),
+            vote: wants_vote && has_state,
+        };
+        let answer = self.ask_anybody(contacts, &change).await;
+        *self.refused.lock() = match &answer {
+            Some(Changed::Refused(reason)) => {
+                Some(format!("the cluster does not accept this node: {reason}"))
+            }
+            _ if has_state => None,
+            Some(Changed::Done { .. } | Changed::Unconfirmed) => None,
+            // An election is no problem.
+            _ if contacts
+                .iter()
+                .filter_map(Contact::with_state)
+                .any(|status| !status.no_majority) =>
+            {
+                None
+            }
+            _ => {
+                Some("this node cannot join, because the cluster has lost its majority".to_owned())
+            }
+        };
+        if !matches!(answer, Some(Changed::Done { voter }) if has_state && (voter || !wants_vote)) {
+            return false;
+        }
+        let mut batch = Batch::new();
+        batch.delete(JOINING);
+        let _ = self.control.ledger().storage().0.write(batch);
+        tracing::info!(id = self.id, "this node is a member of the cluster");
+        true
+    }
+
+    /// No node has a state, so this one forms a cluster with the others, or waits for one.
+    async fn wait_for_a_cluster(&self, contacts: &[Contact]) {
+        let Some(expect) = self.config.expect else {
+            *self.refused.lock() = contacts.iter().find_map(|contact| match &contact.answer {
+                Answer::Silent(error) if contact.is_seed => {
                     Some(format!("this node cannot join the cluster: {error}"))
                 }
                 _ => None,
-            };
-            let pause = if refused.is_some() { 1000 } else { 200 };
-            *self.refused.lock() = refused;
-            tokio::time::sleep(Duration::from_millis(pause)).await;
+            });
+            return;
+        };
+        *self.refused.lock() = None;
+        let now = self.found(expect, contacts).await.err();
+        let mut waiting = self.waiting.lock();
+        if let Some(reason) = now.as_ref().filter(|_| now != *waiting) {
+            tracing::warn!(reason, "waiting for the cluster to form");
         }
+        *waiting = now;
     }
 
-    /// The addresses of the seeds and of the known members.
-    async fn contacts(&self) -> Vec<String> {
-        let mut all = self.config.seeds.clone();
-        // The certificate of a seed contains either the common name of all seeds or its own address.
-        for seed in &self.config.seeds {
-            let found = tokio::net::lookup_host(seed).await.into_iter().flatten();
-            all.extend(
-                found
-                    .map(|address| address.to_string())
-                    .filter(|address| address != seed),
-            );
-        }
-        all.extend(self.members().nodes().map(|(_, node)| node.address.clone()));
-        all.retain(|address| *address != self.me.address);
-        all
-    }
-
-    /// Asks the seeds and known members until one knows the leader.
-    async fn ask_anybody(&self, change: &Change) -> Result<Changed, CallError> {
+    /// Asks the leader, or the nodes that may know it.
+    async fn ask_anybody(&self, contacts: &[Contact], change: &Change) -> Option<Changed> {
         if self.leads() {
-            // A leader needs no seeds, but those of another cluster are a mistake that the operator must see.
-            for seed in &self.config.seeds {
-                if let Err(error @ CallError::Rejected(..)) = self
-                    .peers
-                    .status(&super::peers::Recipient::any(seed), Duration::from_secs(1))
-                    .await
-                {
-                    tracing::error!(%error, "a seed does not accept this node");
-                }
-            }
-            return Ok(self.change_here(change.clone()).await);
+            return Some(self.change_here(change.clone()).await);
         }
+        // If the contacts belong to several clusters, the oldest one will last.
+        let mut nodes: Vec<_> = contacts
+            .iter()
+            .filter_map(|contact| Some((contact.with_state()?, &contact.address)))
+            .collect();
+        nodes.sort_by_key(|(status, _)| (status.origin.created, status.role != "leader"));
         let mut result = None;
-        for address in self.contacts().await {
-            let mut answer = self.ask(&address, change).await;
+        for (_, address) in nodes {
+            let mut answer = self.ask(address, change).await;
             if let Ok(Changed::NotLeader {
                 leader: Some((_, leader)),
             }) = &answer
@@ -101,15 +188,12 @@ impl Cluster {
                 answer = self.ask(leader, change).await;
             }
             match answer {
-                Ok(Changed::Done { .. }) => return answer,
-                Ok(Changed::Refused(_)) => result = Some(answer),
-                _ => result = result.or(Some(answer)),
-            }
-            if !self.machine.has_state() {
-                // The next connection to a name goes to another of its addresses.
-                self.peers.disconnect(&address);
+                Ok(Changed::NotLeader { .. } | Changed::NoQuorum) => {}
+                Ok(answer) => return Some(answer),
+                Err(error) => result = Some(Changed::Refused(error.to_string())),
             }
         }
-        result.unwrap_or(Ok(Changed::NotLeader { leader: None }))
+        // Only a new node needs to hear that the leader is unreachable.
+        result.filter(|_| !self.machine.has_state())
     }
 }

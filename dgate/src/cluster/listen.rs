@@ -1,10 +1,10 @@
 //! The listener for the other nodes. Only nodes with a certificate of the authority, or with the secret, are heard.
 
-use super::Cluster;
 use super::peers::{CLUSTER, RECIPIENT};
 use super::tls::Trust;
 use super::types::Command;
 use super::wire::{self, Appended, Body, Change, Election, PREFIX};
+use super::{Cluster, Node};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
+/// The shortest limit for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// The interval of pings, which end the connections of nodes that have disappeared.
@@ -31,7 +32,7 @@ const MAX: usize = 256;
 /// Why a message is rejected.
 type Refused = (StatusCode, String);
 
-pub(super) async fn serve(listener: TcpListener, cluster: Arc<Cluster>) {
+pub(super) async fn serve(listener: TcpListener, node: Arc<Node>) {
     let room = Arc::new(tokio::sync::Semaphore::new(MAX));
     loop {
         let Ok(permit) = room.clone().acquire_owned().await else {
@@ -41,9 +42,9 @@ pub(super) async fn serve(listener: TcpListener, cluster: Arc<Cluster>) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let cluster = cluster.clone();
+        let node = node.clone();
         tokio::spawn(async move {
-            if let Err(error) = connection(stream, cluster).await {
+            if let Err(error) = connection(stream, node).await {
                 tracing::debug!(%peer, %error, "a connection of the cluster ended");
             }
             drop(permit);
@@ -51,25 +52,27 @@ pub(super) async fn serve(listener: TcpListener, cluster: Arc<Cluster>) {
     }
 }
 
-async fn connection(stream: TcpStream, cluster: Arc<Cluster>) -> io::Result<()> {
+async fn connection(stream: TcpStream, node: Arc<Node>) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    match &*cluster.peers.trust() {
-        Trust::Secret(_) => requests(stream, cluster).await,
+    let trust = node.cluster().peers.trust();
+    let within = HANDSHAKE.max(node.cluster().times.answer);
+    match &*trust {
+        Trust::Secret(_) => requests(stream, node).await,
         Trust::Certificates { server, .. } => {
             let acceptor = tokio_rustls::TlsAcceptor::from(server.clone());
-            let accepted = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await;
+            let accepted = tokio::time::timeout(within, acceptor.accept(stream)).await;
             let stream = accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-            requests(stream, cluster).await
+            requests(stream, node).await
         }
     }
 }
 
-async fn requests<S>(stream: S, cluster: Arc<Cluster>) -> io::Result<()>
+async fn requests<S>(stream: S, node: Arc<Node>) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
-        let cluster = cluster.clone();
+        let cluster = node.cluster();
         async move {
             let (status, body) = match answer(&cluster, request.map(wire::incoming)).await {
                 Ok(body) => (StatusCode::OK, body),
@@ -107,6 +110,12 @@ fn admit(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> {
             return Err((StatusCode::UNAUTHORIZED, "wrong cluster.secret".to_owned()));
         }
     }
+    if cluster.is_stopped() {
+        return Err((
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node stops".to_owned(),
+        ));
+    }
     let (theirs, ours) = (text(CLUSTER), cluster.machine.cluster());
     if !theirs.is_empty() && !ours.is_empty() && theirs != ours {
         let detail = "the two nodes have the data of different clusters: correct the address, or join with an empty storage.path";
@@ -117,7 +126,7 @@ fn admit(cluster: &Cluster, request: &Request<Body>) -> Result<(), Refused> {
         && storage != cluster.me.storage
     {
         let detail = match id == cluster.id.to_string() {
-            true => super::members::lost_storage(cluster.id),
+            true => super::members::lost_storage(cluster.id, &cluster.me.address),
             false => format!("this is node {}, not node {id}", cluster.id),
         };
         return Err((StatusCode::CONFLICT, detail));
@@ -150,6 +159,10 @@ pub(super) async fn answer(
         .strip_prefix(PREFIX)
         .unwrap_or_default()
         .to_owned();
+    let is_named = request
+        .headers()
+        .get(RECIPIENT)
+        .is_some_and(|to| !to.is_empty());
     // These would pile up in the queue of openraft, which waits for the disk.
     if matches!(&*name, "append" | "vote" | "snapshot" | "standing")
         && let Some(error) = cluster.machine.disk().full()
@@ -176,13 +189,9 @@ pub(super) async fn answer(
             let response = cluster.raft.append_entries(request).await;
             wire::message(&Appended::from(response.map_err(|e| failed(&e))?))
         }
-        // Without the state, this node cannot know whether the candidate has every acknowledged change.
-        "vote" if !cluster.machine.has_state() => {
-            return Err((
-                StatusCode::SERVICE_UNAVAILABLE,
-                "this node has no state yet".to_owned(),
-            ));
-        }
+        // A founding voter votes before it has the state. It has forgotten nothing, because its storage is the one that
+        // the candidate has named.
+        "vote" if !is_named => return Err(malformed("the message names no recipient")),
         "vote" => {
             let request: Election = wire::head(&frames).map_err(malformed)?;
             let response = cluster.raft.vote(request.into()).await;
@@ -191,7 +200,16 @@ pub(super) async fn answer(
         "write" => wire::message(&cluster.lead(command(&frames)?).await),
         "parse" => wire::message(&command(&frames)?.read().err()),
         "read" => wire::message(&cluster.read_index().await),
-        "status" => wire::message(&cluster.own_status()),
+        "status" => {
+            if let Ok(Some(sender)) = wire::head::<Option<String>>(&frames) {
+                cluster.hints.lock().add(&sender);
+            }
+            wire::message(&cluster.own_status())
+        }
+        "found" => {
+            let proposal = wire::head(&frames).map_err(malformed)?;
+            wire::message(&cluster.agree(proposal).await)
+        }
         "figures" => wire::message(&cluster.control.own_figures()),
         "standing" => wire::message(&cluster.standing().await),
         "claim" => {

@@ -43,6 +43,8 @@ struct Inner {
     snapshots: Snapshots,
     /// Why the state machine has stopped.
     failed: std::sync::OnceLock<String>,
+    /// Locked while the state changes.
+    closed: Mutex<bool>,
 }
 
 fn writing(error: impl std::error::Error + 'static) -> StorageError {
@@ -51,13 +53,6 @@ fn writing(error: impl std::error::Error + 'static) -> StorageError {
 
 fn is_full(error: &Rejection) -> bool {
     matches!(error, Rejection::Storage(StoreError::Full { .. }))
-}
-
-/// Does something that takes CPU time or waits for the disk.
-async fn off_the_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    super::host::blocking(work).await.map_err(writing)?
 }
 
 impl Machine {
@@ -78,6 +73,7 @@ impl Machine {
             holds: Holds::default(),
             snapshots: Snapshots::new(folder),
             failed: std::sync::OnceLock::new(),
+            closed: Mutex::default(),
         })))
     }
 
@@ -133,8 +129,23 @@ impl Machine {
         Ok(())
     }
 
-    fn fail(&self, error: &StorageError) {
-        let _ = self.0.failed.set(error.to_string());
+    /// Waits for the entries or the snapshot at hand, and takes no further ones. openraft does not wait for them when it
+    /// stops. Blocks.
+    pub(super) fn close(&self) {
+        *self.0.closed.lock() = true;
+    }
+
+    /// Changes the state off the runtime, unless the machine is closed.
+    async fn change(&self, work: impl FnOnce(&Self) -> Result<()> + Send + 'static) -> Result<()> {
+        let this = self.clone();
+        let work = move || match *this.0.closed.lock() {
+            true => Err(writing(io::Error::other("this node has stopped"))),
+            false => work(&this),
+        };
+        let done = super::host::blocking(work).await.map_err(writing);
+        done.flatten().inspect_err(|error| {
+            let _ = self.0.failed.set(error.to_string());
+        })
     }
 
     /// Changes the position outside the log, while openraft applies nothing.
@@ -193,6 +204,7 @@ impl Machine {
                         Work::Change(mut entry) => {
                             documents += usize::from(entry.only_documents());
                             position.changesets += 1;
+                            position.origin.unwritten &= entry.options.declaration.is_some();
                             entry.position = Some(position.to_bytes());
                             self.0
                                 .disk
@@ -250,10 +262,8 @@ impl RaftStateMachine<Types> for Machine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let (this, count) = (self.clone(), entries.len());
-        off_the_runtime(move || this.apply_all(entries))
-            .await
-            .inspect_err(|e| self.fail(e))?;
+        let count = entries.len();
+        self.change(move |this| this.apply_all(entries)).await?;
         Ok(vec![(); count])
     }
 
@@ -270,10 +280,8 @@ impl RaftStateMachine<Types> for Machine {
         _: &SnapshotMeta<u64, Member>,
         snapshot: Box<SnapshotFile>,
     ) -> Result<()> {
-        let this = self.clone();
-        off_the_runtime(move || this.install(*snapshot).map_err(writing))
+        self.change(move |this| this.install(*snapshot).map_err(writing))
             .await
-            .inspect_err(|e| self.fail(e))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>> {

@@ -1,9 +1,9 @@
-//! Who belongs to the cluster: nodes join as learners, get a vote when they have caught up, and are removed for good.
+//! Who belongs to the cluster: nodes join as learners, get a vote when they have caught up, and are removed.
 
 use super::peers::{CallError, Recipient};
 use super::types::{Command, IdChange, Member};
-use super::wire::{self, Change, Changed};
-use super::{Cluster, random_id};
+use super::wire::{self, Change, Changed, NodeStatus};
+use super::{Cluster, random_id, releases};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +30,9 @@ pub(crate) enum MembersError {
     Unconfirmed,
 }
 
-/// How long the leader waits for the status of a node.
-const ANSWER: Duration = Duration::from_secs(2);
-
-pub(super) fn lost_storage(id: u64) -> String {
+pub(super) fn lost_storage(id: u64, address: &str) -> String {
     format!(
-        "node {id} has lost its storage: remove it from the cluster, and let it join with another node.id"
+        "node {id} has lost its storage: run `dgate cluster remove {id}`, and then `dgate cluster add {id} {address}`"
     )
 }
 
@@ -146,20 +143,31 @@ impl Cluster {
         match change {
             Change::Join { id, member, vote } => {
                 self.welcome(id, member).await?;
+                if self.config.expect.is_some() {
+                    // The leader chooses the voters, so the node has no vote to wait for.
+                    return Ok(true);
+                }
                 if vote && !self.votes(id) && self.has_caught_up(id) {
                     return self.promote(id).await;
                 }
                 Ok(self.votes(id))
             }
             Change::Add { id, address } => {
-                self.admit(id)?;
                 if let Ok(Member { address, .. }) = known(id) {
                     return refuse(format!(
                         "node {id} belongs to the cluster already, at {address}"
                     ));
                 }
+                if self.admit(id).is_err() {
+                    self.renew(id, &address).await?;
+                }
                 self.add(id, &address).await.map(|()| false)
             }
+            Change::Promote { .. } | Change::Demote { .. } if self.config.expect.is_some() => refuse(
+                "with cluster.expect, the cluster chooses its voters: change `expect` on all nodes for another number"
+                    .to_owned(),
+            ),
+            Change::Stop { id } => self.release_vote(id).await.map(|()| self.votes(id)),
             Change::Promote { id } if self.votes(id) => Ok(true),
             Change::Promote { id } => {
                 self.admit(id)?;
@@ -199,7 +207,7 @@ impl Cluster {
         }
     }
 
-    fn votes(&self, id: u64) -> bool {
+    pub(super) fn votes(&self, id: u64) -> bool {
         self.members().voter_ids().any(|voter| voter == id)
     }
 
@@ -220,12 +228,12 @@ impl Cluster {
             known.storage == member.storage,
             known.address == member.address,
         ) {
-            (false, true) => return refuse(lost_storage(id)),
+            (false, true) => return refuse(lost_storage(id, &member.address)),
             (false, false) => return refuse(in_use),
             (true, false) => {
                 let before = self
                     .peers
-                    .status(&Recipient::member(id, &known), ANSWER)
+                    .status(&Recipient::member(id, &known), self.times.answer)
                     .await;
                 if before.is_ok_and(|status| status.member != member) {
                     return refuse(in_use);
@@ -245,22 +253,40 @@ impl Cluster {
     fn admit(&self, id: u64) -> Result<(), Changed> {
         if self.machine.position().retired.contains(&id) {
             return refuse(format!(
-                "node {id} was removed from the cluster: use another node.id, and an empty storage.path"
+                "node {id} was removed from the cluster: start it with an empty storage.path, and run `dgate cluster add \
+                 {id} ADDRESS`"
             ));
         }
         Ok(())
     }
 
+    /// Allows a removed id again. Its node must have a new storage, because the old one knows of its removal.
+    async fn renew(&self, id: u64, address: &str) -> Result<(), Changed> {
+        if self.greet(id, address).await?.has_state() {
+            return refuse(format!(
+                "node {id} was removed from the cluster, and still has its data: start it with an empty storage.path"
+            ));
+        }
+        let command = Command::id(&random_id(), IdChange::Renew(id));
+        releases::all_know(&self.members(), &command).map_err(Changed::Refused)?;
+        self.raft
+            .client_write(command)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
     /// Checks that a node answers at an address.
-    async fn greet(&self, id: u64, address: &str) -> Result<Member, Changed> {
+    async fn greet(&self, id: u64, address: &str) -> Result<NodeStatus, Changed> {
         if !crate::config::ClusterConfig::is_address(address) {
             return refuse(format!("invalid address `{address}`: expected host:port"));
         }
-        match self.peers.status(&Recipient::any(address), ANSWER).await {
-            Ok(status) if status.id == id => Ok(Member {
-                address: address.to_owned(),
-                ..status.member
-            }),
+        match self
+            .peers
+            .status(&Recipient::any(address), self.times.answer)
+            .await
+        {
+            Ok(status) if status.id == id => Ok(status),
             Ok(status) => refuse(format!(
                 "{address} is the address of node {}, not of node {id}",
                 status.id
@@ -272,13 +298,13 @@ impl Cluster {
     /// Checks that a member runs and has caught up.
     async fn is_current(&self, id: u64, member: &Member) -> Result<(), Changed> {
         // After a restart of the node, the leader learns its progress only with the next attempt to reach it.
-        let deadline = Instant::now() + ANSWER;
+        let deadline = Instant::now() + self.times.answer;
         while !self.has_caught_up(id) && Instant::now() < deadline {
             sleep(Duration::from_millis(50)).await;
         }
         match self
             .peers
-            .status(&Recipient::member(id, member), ANSWER)
+            .status(&Recipient::member(id, member), self.times.answer)
             .await
         {
             Ok(_) if self.has_caught_up(id) => Ok(()),
@@ -301,8 +327,8 @@ impl Cluster {
                 "node {id} is the only voter: promote another node first"
             ));
         }
-        let seen = self.survey(ANSWER).await;
-        let runs = |voter: &&u64| seen.get(*voter).is_none_or(|seen| seen.error.is_none());
+        let seen = self.survey(self.times.answer).await;
+        let runs = |voter: &&u64| seen.get(*voter).is_none_or(|seen| seen.failing.is_none());
         if 2 * others.iter().filter(runs).count() <= others.len() {
             return refuse(format!(
                 "the cluster would have no majority without node {id}: start or remove the unreachable nodes first"
@@ -316,7 +342,10 @@ impl Cluster {
     }
 
     async fn add(&self, id: u64, address: &str) -> Result<(), Changed> {
-        let member = self.greet(id, address).await?;
+        let member = Member {
+            address: address.to_owned(),
+            ..self.greet(id, address).await?.member
+        };
         self.raft
             .add_learner(id, member, false)
             .await
@@ -330,7 +359,7 @@ impl Cluster {
             .map(|()| true)
     }
 
-    async fn remove(&self, id: u64) -> Result<(), Changed> {
+    pub(super) async fn remove(&self, id: u64) -> Result<(), Changed> {
         let ids = BTreeSet::from([id]);
         match self.votes(id) {
             true => self.apply(ChangeMembers::RemoveVoters(ids), false).await,
@@ -338,7 +367,11 @@ impl Cluster {
         }
     }
 
-    async fn apply(&self, change: ChangeMembers<u64, Member>, retain: bool) -> Result<(), Changed> {
+    pub(super) async fn apply(
+        &self,
+        change: ChangeMembers<u64, Member>,
+        retain: bool,
+    ) -> Result<(), Changed> {
         self.raft
             .change_membership(change, retain)
             .await
@@ -346,7 +379,8 @@ impl Cluster {
             .map_err(failed)
     }
 
-    /// The regular work of a leader. It gives way if its disk is full, and finishes interrupted changes of the members.
+    /// The regular work of a leader. It gives way if its disk is full, finishes interrupted changes of the members,
+    /// and keeps the expected number of voters.
     pub(super) async fn maintain(&self) {
         let Ok(_turn) = self.changing.try_lock() else {
             return;
@@ -372,10 +406,12 @@ impl Cluster {
             .await;
         } else if let Some(id) = retired {
             let _ = timeout(WITHIN, self.remove(id)).await;
+        } else if let Some(expect) = self.config.expect.filter(|_| !self.is_stopping()) {
+            let _ = timeout(WITHIN, self.keep_voters(expect)).await;
         }
     }
 
-    fn has_caught_up(&self, id: u64) -> bool {
+    pub(super) fn has_caught_up(&self, id: u64) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let at = metrics
@@ -391,11 +427,11 @@ impl Cluster {
         sleep(self.config.election_timeout[1].get() + self.config.heartbeat.get()).await;
         if self
             .peers
-            .call_to(to, "elect", wire::message(&()), ANSWER)
+            .call_to(to, "elect", wire::message(&()), self.times.answer)
             .await
             .is_ok()
         {
-            let wait = self.raft.wait(Some(ANSWER));
+            let wait = self.raft.wait(Some(self.times.answer));
             let _ = wait
                 .metrics(|now| now.state != ServerState::Leader, "the next leader")
                 .await;
@@ -411,10 +447,10 @@ impl Cluster {
         let members = metrics.membership_config.membership();
         let replication = metrics.replication.unwrap_or_default();
         let runs = |id: &u64| {
-            self.seen
-                .lock()
-                .get(id)
-                .is_none_or(|seen| seen.error.is_none())
+            self.seen.lock().get(id).is_none_or(|seen| {
+                seen.answer()
+                    .is_some_and(|node| !node.halted && !node.stopping)
+            })
         };
         let next = members
             .voter_ids()

@@ -1,12 +1,15 @@
 //! A cluster of gateways that share one state. Floor 10. Every change goes through a replicated log (Raft, by openraft),
 //! and each node applies the log to its own [`Control`].
 //!
+//! - `node`: this process as a node, with its runtime
 //! - `types`: commands, positions and members; the only types that openraft shares with us
-//! - `log`, `machine`, `disk`, `flush`: the log on disk, and the state machine with its snapshots
-//! - `wire`, `peers`, `listen`, `snapshot`, `tls`: messages between nodes
+//! - `log`, `retention`, `machine`, `disk`, `flush`: the log on disk, and the state machine with its snapshots
+//! - `wire`, `peers`, `listen`, `snapshot`, `tls`, `times`: messages between nodes
 //! - `write`: changes and consistent reads, on any node
-//! - `start`, `join`, `members`, `elections`: checks of the storage, joining, votes and leadership
-//! - `status`, `clock`, `releases`: what a node knows about the others
+//! - `start`, `address`, `discovery`: the identity of this node, and finding the others
+//! - `founding`, `join`, `rivals`, `recovery`: how exactly one cluster comes about
+//! - `members`, `voters`, `elections`: members, votes and leadership
+//! - `survey`, `status`, `readiness`, `clock`, `releases`: what a node knows about the others and itself
 //! - `quota`: rate limits of the whole cluster
 //! - `host`, `simulation`, `formats`: tasks, and the tests with simulated faults and with the previous formats
 //!
@@ -17,36 +20,50 @@
     reason = "the traits of openraft prescribe the error types"
 )]
 
+mod address;
 mod clock;
+mod discovery;
 mod disk;
 mod elections;
 mod figures;
 mod flush;
 #[cfg(test)]
 mod formats;
+mod founding;
 mod host;
 mod join;
 mod listen;
 mod log;
 mod machine;
 mod members;
+mod node;
 mod peers;
 mod quota;
+mod readiness;
+#[cfg(feature = "cli")]
+mod recovery;
 mod releases;
 mod retention;
+mod rivals;
 #[cfg(test)]
 mod simulation;
 mod snapshot;
 mod start;
 mod status;
+mod survey;
 #[cfg(test)]
 mod tests;
+mod times;
 mod tls;
 mod types;
+mod voters;
 mod wire;
 mod write;
 
 pub(crate) use members::MembersError;
+pub(crate) use node::{Node, Running};
+#[cfg(feature = "cli")]
+pub(crate) use recovery::{Condition, Recovery};
 pub(crate) use wire::Change;
 
 use crate::config::ClusterConfig;
@@ -59,17 +76,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use times::Times;
 use tls::Trust;
-use tokio::runtime::{Handle, Runtime};
-use types::{Member, Members, Raft};
+use tokio::runtime::Handle;
+use types::{Member, Members, Origin, Raft};
 
 /// This node's part of the cluster.
 pub(crate) struct Cluster {
     id: u64,
     me: Member,
     config: ClusterConfig,
+    times: Times,
     control: Arc<Control>,
     raft: Raft,
     log: LogStore,
@@ -84,35 +103,32 @@ pub(crate) struct Cluster {
     leaving: AtomicBool,
     /// Why the cluster does not accept this node.
     refused: Mutex<Option<String>>,
+    /// Why the cluster has not formed yet.
+    waiting: Mutex<Option<String>>,
+    founding: tokio::sync::Mutex<founding::Founding>,
+    /// Another cluster that takes precedence.
+    rival: Mutex<Option<rivals::Rival>>,
+    /// Tells the [`Node`] to leave this cluster.
+    gives_way: tokio::sync::Notify,
+    hints: Mutex<discovery::Hints>,
+    progress: readiness::Progress,
     /// The last answer of each node.
-    seen: Mutex<HashMap<u64, status::Seen>>,
+    seen: Mutex<HashMap<u64, survey::Seen>>,
     /// Members change one at a time.
     changing: tokio::sync::Mutex<()>,
     /// Held while a snapshot arrives.
     receiving: tokio::sync::Mutex<()>,
-    /// Another node has reported that this one was removed.
-    removed: AtomicBool,
+    /// What the most advanced other node says about this one.
+    listing: Mutex<Option<survey::Listing>>,
     /// The last committed entry that another node has reported.
     committed: AtomicU64,
     /// The state hash of a revision.
     hash: Mutex<(u64, String)>,
-}
-
-/// A running node. It has its own runtime, because signs of life must not wait for anything else.
-pub(crate) struct Running {
-    cluster: Arc<Cluster>,
-    _runtime: OwnRuntime,
-}
-
-/// A runtime that may be dropped in an async context.
-struct OwnRuntime(Option<Runtime>);
-
-impl Drop for OwnRuntime {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
+    leader_changes: AtomicU64,
+    /// Set from the signal that ends the process.
+    stopping: AtomicBool,
+    stopped: AtomicBool,
+    tasks: Mutex<Vec<host::Task<()>>>,
 }
 
 /// 128 random bits in hex.
@@ -123,90 +139,34 @@ fn random_id() -> String {
         .to_owned()
 }
 
-impl Running {
-    /// Starts this node. `base` is the directory of the configuration file, and `storage` the storage directory.
-    pub(crate) async fn start(
-        id: u64,
-        config: ClusterConfig,
-        base: &Path,
-        storage: &Path,
-        control: Arc<Control>,
-    ) -> io::Result<Self> {
-        let trust = Trust::read(&config, base)?;
-        let listener = std::net::TcpListener::bind(config.listen.get())?;
-        listener.set_nonblocking(true)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .thread_name("dgate-cluster")
-            .enable_all()
-            .build()?;
-        let handle = runtime.handle().clone();
-        let (runtime, storage) = (OwnRuntime(Some(runtime)), storage.to_owned());
-        let started = handle.spawn(async move {
-            let cluster =
-                Cluster::start(id, config, trust, &storage, control, retention::KEPT).await?;
-            let listener = tokio::net::TcpListener::from_std(listener)?;
-            tokio::spawn(listen::serve(listener, cluster.clone()));
-            Ok::<_, io::Error>(cluster)
-        });
-        let cluster = started.await.map_err(io::Error::other)??;
-        cluster
-            .control
-            .ledger()
-            .set_log(Arc::new(write::Front(cluster.clone())));
-        Ok(Self {
-            cluster,
-            _runtime: runtime,
-        })
-    }
-
-    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
-        &self.cluster
-    }
-
-    /// Gives up leadership, if this node has it.
-    pub(crate) async fn hand_over(&self) {
-        let within = self.cluster.patience() + Duration::from_secs(1);
-        if tokio::time::timeout(within, self.cluster.leave())
-            .await
-            .is_err()
-        {
-            tracing::debug!("no other node took over leadership in time");
-        }
-    }
-
-    /// Stops this node.
-    pub(crate) async fn end(self) {
-        // With a full disk, openraft waits for a write that nobody has acknowledged.
-        let _ = tokio::time::timeout(Duration::from_secs(1), self.cluster.raft.shutdown()).await;
-    }
-}
-
 impl Cluster {
-    /// Starts everything except the listener, on the current runtime. `kept` entries stay in the log behind a snapshot.
-    async fn start(
-        id: u64,
-        config: ClusterConfig,
-        trust: Trust,
-        storage: &Path,
-        control: Arc<Control>,
-        kept: u64,
-    ) -> io::Result<Arc<Self>> {
-        let machine = Machine::new(control.clone(), storage)?;
+    /// Starts everything except the listener, on the current runtime.
+    async fn start(setup: node::Setup, trust: Trust) -> io::Result<Arc<Self>> {
+        let node::Setup {
+            id,
+            config,
+            host,
+            folder,
+            control,
+            kept,
+        } = setup;
+        let (machine, ledger) = (Machine::new(control.clone(), &folder)?, control.ledger());
+        let id = config.expect.is_none().then_some(id);
+        let (id, storage) = start::own_storage(id, ledger, machine.has_state())?;
         let me = Member {
-            address: config.address(),
-            storage: start::own_storage(id, control.ledger(), machine.has_state())?,
+            address: address::advertised(&config).await?,
+            storage,
             commands: types::kinds(),
+            host,
         };
-        let runtime = Handle::current();
-        let peers = Peers::new(
-            trust,
-            machine.clone(),
-            runtime.clone(),
-            config.heartbeat.get(),
-        );
-        let log = LogStore::new(id, control.ledger().clone(), machine.clone());
-        let creates = start::check(id, &config, control.ledger(), &machine, &peers).await?;
+        let (runtime, times) = (Handle::current(), Times::of(&config));
+        let peers = Peers::new(trust, me.clone(), machine.clone(), runtime.clone(), times);
+        let log = LogStore::new(id, ledger.clone(), machine.clone());
+        let creates = start::check(id, &config, ledger, &machine, &peers).await?;
+        let progress = readiness::Progress::default();
+        let is_new = !machine.has_state() || start::replaceable(ledger)?.is_some();
+        progress.is_new.store(is_new, Relaxed);
+        let founding = founding::Founding::load(&**ledger.storage().0)?;
         let settings = Arc::new(retention::settings(&config, kept)?);
         let raft = Raft::new(id, settings, peers.clone(), log.clone(), machine.clone()).await;
         let raft = raft.map_err(io::Error::other)?;
@@ -214,6 +174,7 @@ impl Cluster {
             id,
             me,
             config,
+            times,
             control,
             raft,
             log,
@@ -224,24 +185,68 @@ impl Cluster {
             turn: tokio::sync::Mutex::default(),
             leaving: AtomicBool::new(false),
             refused: Mutex::default(),
+            waiting: Mutex::default(),
+            founding: founding.into(),
+            rival: Mutex::default(),
+            gives_way: tokio::sync::Notify::new(),
+            hints: Mutex::default(),
+            progress,
             seen: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             receiving: tokio::sync::Mutex::default(),
-            removed: AtomicBool::new(false),
+            listing: Mutex::default(),
             committed: AtomicU64::new(0),
             hash: Mutex::default(),
+            leader_changes: AtomicU64::new(0),
+            stopping: AtomicBool::new(false),
+            stopped: AtomicBool::new(false),
+            tasks: Mutex::default(),
         });
         // Before other nodes can connect: they need the state of this one, not only its log.
         if creates {
             cluster.begin().await?;
         }
-        host::spawn(async move { machine.flush().run().await });
-        host::spawn(cluster.clone().take_part());
-        host::spawn(cluster.clone().watch());
-        host::spawn(cluster.clone().stand_by());
-        cluster.share_quota();
+        cluster.spawn(async move { machine.flush().run().await });
+        cluster.spawn(cluster.clone().halt_on_failure());
+        cluster.spawn(cluster.clone().take_part());
+        cluster.spawn(cluster.clone().watch());
+        cluster.spawn(cluster.clone().count_leaders());
+        cluster.spawn(cluster.clone().become_current());
+        cluster.spawn(cluster.clone().stand_by());
+        cluster.spawn(cluster.clone().copy_buckets());
         cluster.limit_log();
         Ok(cluster)
+    }
+
+    /// Starts a task that ends with [`Self::stop`].
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.lock().push(host::task(work));
+    }
+
+    /// Ends all work. Nothing writes to the storage afterwards.
+    async fn stop(&self) -> io::Result<()> {
+        self.stopped.store(true, Relaxed);
+        self.tasks.lock().clear();
+        self.raft.shutdown().await.map_err(io::Error::other)?;
+        let machine = self.machine.clone();
+        host::blocking(move || machine.close()).await
+    }
+
+    /// Whether this node has left this cluster, or ends.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stopped.load(Relaxed)
+    }
+
+    /// After a failed sync, nothing that this node writes is safe. As a leader it must fall silent, so that the others
+    /// elect a new one.
+    async fn halt_on_failure(self: Arc<Self>) {
+        self.machine.flush().failed().await;
+        let _ = self.raft.shutdown().await;
+    }
+
+    /// The id of this node, and the address that it advertises.
+    pub(crate) fn identity(&self) -> (u64, &str) {
+        (self.id, &self.me.address)
     }
 
     /// Reads the certificates of a configuration for new connections.
@@ -258,7 +263,9 @@ impl Cluster {
             return Ok(());
         }
         if !known {
-            self.machine.edit(|at| at.cluster = random_id())?;
+            let origin = Origin::now(!start::has_own_data(self.control.ledger())?);
+            self.machine
+                .edit(|at| (at.cluster, at.origin) = (random_id(), origin))?;
             let members = BTreeMap::from([(self.id, self.me.clone())]);
             let begun = self.raft.initialize(members).await;
             begun.map_err(io::Error::other)?;
@@ -307,15 +314,13 @@ impl Cluster {
     fn leader(&self) -> Option<(u64, String)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        let leader = metrics.current_leader?;
+        let leader = metrics
+            .current_leader
+            .filter(|_| metrics.running_state.is_ok())?;
+        let members = metrics.membership_config.membership();
         let address = match leader == self.id {
             true => self.me.address.clone(),
-            false => metrics
-                .membership_config
-                .membership()
-                .get_node(&leader)?
-                .address
-                .clone(),
+            false => self.peers.locate(leader, members.get_node(&leader)?),
         };
         Some((leader, address))
     }

@@ -3,7 +3,8 @@
 //! Changed buckets are copied to all nodes at each heartbeat, so the next leader goes on with them. A node without a
 //! leader takes its share from its own copy.
 
-use super::{Cluster, host, wire};
+use super::peers::Recipient;
+use super::{Cluster, Node, host, wire};
 use dgate_core::BoxFuture;
 use dgate_core::quota::{Claim, Grant, Source};
 use std::collections::{HashMap, HashSet};
@@ -107,15 +108,42 @@ impl Source for Queue {
     }
 }
 
-impl Cluster {
+impl Node {
     /// Connects the plugins of this node to the buckets.
     pub(super) fn share_quota(self: &Arc<Self>) {
         let (sender, receiver) = mpsc::channel(CLAIMS);
-        self.control.quota().connect(Queue(sender));
+        self.cluster().control.quota().connect(Queue(sender));
         host::spawn(self.clone().serve_claims(receiver));
-        host::spawn(self.clone().copy_buckets());
     }
 
+    async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<Waiting>) {
+        let mut waiting = Vec::new();
+        // A leader that has not answered, and a task that ends when it does. No request waits for it until then.
+        let mut silent: Option<(u64, host::Task<()>)> = None;
+        while queue.recv_many(&mut waiting, CLAIMS).await > 0 {
+            let cluster = self.cluster();
+            let claims: Vec<Claim> = waiting.iter().map(|(claim, _)| *claim).collect();
+            silent.take_if(|(_, probe)| probe.try_recv().is_ok());
+            let grants = match cluster.leader() {
+                Some((id, _)) if id == cluster.id => cluster.grant(&claims),
+                Some((id, address)) if silent.as_ref().is_none_or(|(known, _)| *known != id) => {
+                    let grants = cluster.claim_at(&address, &claims).await;
+                    silent = grants
+                        .is_none()
+                        .then(|| (id, host::task(cluster.clone().probe())));
+                    grants
+                }
+                _ => None,
+            };
+            let grants = grants.unwrap_or_else(|| cluster.grant_alone(&claims));
+            for ((_, sender), grant) in waiting.drain(..).zip(grants) {
+                let _ = sender.send(grant);
+            }
+        }
+    }
+}
+
+impl Cluster {
     fn size(&self) -> u64 {
         self.members().nodes().count().max(1) as u64
     }
@@ -149,34 +177,9 @@ impl Cluster {
         wire::head::<Option<Vec<Grant>>>(&frames).ok()?
     }
 
-    async fn serve_claims(self: Arc<Self>, mut queue: mpsc::Receiver<Waiting>) {
-        let mut waiting = Vec::new();
-        // A leader that has not answered, and a task that ends when it does. No request waits for it until then.
-        let mut silent: Option<(u64, host::Task<()>)> = None;
-        while queue.recv_many(&mut waiting, CLAIMS).await > 0 {
-            let claims: Vec<Claim> = waiting.iter().map(|(claim, _)| *claim).collect();
-            silent.take_if(|(_, probe)| probe.try_recv().is_ok());
-            let grants = match self.leader() {
-                Some((id, _)) if id == self.id => self.grant(&claims),
-                Some((id, address)) if silent.as_ref().is_none_or(|(known, _)| *known != id) => {
-                    let grants = self.claim_at(&address, &claims).await;
-                    silent = grants
-                        .is_none()
-                        .then(|| (id, host::task(self.clone().probe())));
-                    grants
-                }
-                _ => None,
-            };
-            let grants = grants.unwrap_or_else(|| self.grant_alone(&claims));
-            for ((_, sender), grant) in waiting.drain(..).zip(grants) {
-                let _ = sender.send(grant);
-            }
-        }
-    }
-
     /// Returns when a leader grants tokens.
     async fn probe(self: Arc<Self>) {
-        loop {
+        while !self.is_stopped() {
             if let Some((_, address)) = self.leader()
                 && self.claim_at(&address, &[]).await.is_some()
             {
@@ -186,7 +189,7 @@ impl Cluster {
         }
     }
 
-    async fn copy_buckets(self: Arc<Self>) {
+    pub(super) async fn copy_buckets(self: Arc<Self>) {
         loop {
             sleep(self.config.heartbeat.get()).await;
             let changes = self.buckets.lock().changes();
@@ -194,11 +197,14 @@ impl Cluster {
                 continue;
             }
             let (message, within) = (wire::message(&changes), self.patience());
-            for (_, node) in self.members().nodes().filter(|(id, _)| **id != self.id) {
-                let (peers, address, message) =
-                    (self.peers.clone(), node.address.clone(), message.clone());
+            for (id, node) in self.members().nodes().filter(|(id, _)| **id != self.id) {
+                let (peers, to, message) = (
+                    self.peers.clone(),
+                    Recipient::member(*id, node),
+                    message.clone(),
+                );
                 host::spawn(async move {
-                    let _ = peers.call(&address, "buckets", message, within).await;
+                    let _ = peers.call_to(&to, "buckets", message, within).await;
                 });
             }
         }

@@ -29,11 +29,9 @@ impl Cluster {
         let members = self.members();
         for (id, member) in members.nodes() {
             let differs = self.seen.lock().get(id).is_some_and(|seen| {
-                seen.error.is_none()
-                    && seen
-                        .status
-                        .as_ref()
-                        .is_some_and(|status| status.release != RELEASE)
+                seen.answer().is_some_and(|status| {
+                    status.release != RELEASE || status.member.commands != self.me.commands
+                })
             });
             if !differs {
                 continue;

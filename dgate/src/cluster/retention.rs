@@ -8,8 +8,8 @@ mod holds;
 
 pub(super) use holds::Holds;
 
+use super::Cluster;
 use super::log::Sizes;
-use super::{Cluster, host};
 use crate::config::ClusterConfig;
 use openraft::SnapshotPolicy;
 use std::io;
@@ -97,7 +97,7 @@ impl Cluster {
     pub(super) fn limit_log(self: &Arc<Self>) {
         let (raft, machine) = (self.raft.clone(), self.machine.clone());
         let mut retention = Retention::new(&self.config, raft.config().max_in_snapshot_log_to_keep);
-        host::spawn(async move {
+        self.spawn(async move {
             loop {
                 let [first, covered, applied] = {
                     let metrics = raft.metrics();

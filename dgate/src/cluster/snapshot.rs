@@ -59,6 +59,17 @@ pub(super) fn body(vote: Ballot, file: &Arc<Spool>) -> io::Result<Body> {
     Ok(Outgoing(Box::new(lines.chain([Ok(String::new())]))).into_body())
 }
 
+/// The lines of a small state, without its position. Blocks.
+pub(super) fn lines_of(ledger: &crate::ledger::Ledger) -> io::Result<Vec<String>> {
+    let mut lines = Vec::new();
+    let copied = ledger.copy(&mut |line| {
+        lines.push(line.to_owned());
+        true
+    });
+    copied.map_err(io::Error::other)?;
+    Ok(lines.split_off(1))
+}
+
 /// The rest of a snapshot that is being sent.
 struct Outgoing(Unread);
 
@@ -94,7 +105,7 @@ async fn next_part(body: &mut Body) -> io::Result<Option<Bytes>> {
 }
 
 /// Receives a snapshot into a file, and installs it.
-pub(super) async fn receive(cluster: &Arc<Cluster>, mut body: Body) -> io::Result<Bytes> {
+pub(super) async fn receive(cluster: &Cluster, mut body: Body) -> io::Result<Bytes> {
     let first = next_part(&mut body).await?;
     let only_one = cluster.receiving.try_lock();
     // An installation goes on after its sender has given up.

@@ -1,42 +1,94 @@
-//! Checks of the storage before a node takes part. Each prevents lost data, or a vote that counts twice.
+//! The identity of a storage, and its checks before a node takes part. Each prevents lost data, or a vote that counts twice.
 
+use super::discovery::ask_around;
 use super::machine::Machine;
 use super::peers::{Peers, Recipient};
 use super::random_id;
 use crate::config::ClusterConfig;
 use crate::ledger::Ledger;
 use crate::store::Batch;
+use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
 
 /// Under this key, the storage has the id of its node and its own random id.
 const NODE: &[u8] = b"raft/node";
 
-/// Binds the storage to this node, and returns the id of the storage.
-pub(super) fn own_storage(id: u64, ledger: &Ledger, has_state: bool) -> io::Result<String> {
-    let store = ledger.storage().0;
-    if let Some(known) = store.get(NODE).map_err(io::Error::other)? {
-        let (node, storage): (u64, String) = serde_json::from_slice(&known)?;
-        if node == id {
-            return Ok(storage);
-        }
-        // A node without state has never voted, so it can correct a duplicate id.
-        if has_state {
+/// Exists until the node is ready for the first time. The value is the number of changesets that joining may replace,
+/// because they came from the configuration file.
+pub(super) const NEW: &[u8] = b"raft/new";
+
+/// The id of the node and of the storage, if the storage has been in a cluster.
+pub(super) fn identity(ledger: &Ledger) -> io::Result<Option<(u64, String)>> {
+    let known = ledger.storage().0.get(NODE).map_err(io::Error::other)?;
+    Ok(known
+        .map(|known| serde_json::from_slice(&known))
+        .transpose()?)
+}
+
+/// A node id with nine digits for a storage: short enough to type, and unlikely to occur twice.
+fn id_of(storage: &str) -> u64 {
+    let digits = storage.get(..15).unwrap_or_default();
+    100_000_000 + u64::from_str_radix(digits, 16).unwrap_or(0) % 900_000_000
+}
+
+/// Binds the storage to this node, and returns the ids of both. Without an `id`, the node gets one from its storage.
+pub(super) fn own_storage(
+    id: Option<u64>,
+    ledger: &Ledger,
+    has_state: bool,
+) -> io::Result<(u64, String)> {
+    match (identity(ledger)?, id) {
+        (Some((node, _)), Some(id)) if has_state && node != id => {
             return Err(io::Error::other(format!(
                 "this storage belongs to node {node} of a cluster, and node.id is {id}: set node.id to {node}, or use an \
                  empty storage.path"
             )));
         }
+        (Some((node, storage)), id) if has_state || node == id.unwrap_or(id_of(&storage)) => {
+            return Ok((node, storage));
+        }
+        // A node without state can correct a duplicate id. With a new storage id, its earlier votes are not its own.
+        _ => {}
     }
     // Other nodes get the digest key of this one, so it must not change with a restart before the first commit.
     ledger.store_meta().map_err(io::Error::other)?;
     let (storage, mut batch) = (random_id(), Batch::new());
+    let id = id.unwrap_or(id_of(&storage));
     batch.put(NODE, serde_json::to_vec(&(id, &storage))?);
-    store
-        .write(batch)
-        .and_then(|()| store.sync())
-        .map_err(io::Error::other)?;
-    Ok(storage)
+    batch.put(NEW, replaceable(ledger)?.unwrap_or(0).to_string());
+    let store = ledger.storage().0;
+    let stored = store.write(batch).and_then(|()| store.sync());
+    stored.map_err(io::Error::other)?;
+    Ok((id, storage))
+}
+
+/// The value of [`NEW`].
+pub(super) fn replaceable(ledger: &Ledger) -> io::Result<Option<u64>> {
+    let known = ledger.storage().0.get(NEW).map_err(io::Error::other)?;
+    Ok(known
+        .map(|known| serde_json::from_slice(&known))
+        .transpose()?)
+}
+
+/// Whether a storage without the state of a cluster has changes that would be lost by joining one.
+pub(super) fn has_own_data(ledger: &Ledger) -> io::Result<bool> {
+    Ok(ledger.last_applied() > replaceable(ledger)?.unwrap_or(0))
+}
+
+/// Makes the storage that of a new node, in one batch. Its resources serve requests until a snapshot replaces them.
+pub(super) fn forget(ledger: &Ledger) -> io::Result<()> {
+    let mut batch = Batch::new();
+    let mut delete = |key: &[u8], _: &[u8]| {
+        batch.delete(key);
+        true
+    };
+    let scanned = ledger
+        .storage()
+        .0
+        .scan(b"raft/", Some(b"raft0"), &mut delete);
+    scanned.map_err(io::Error::other)?;
+    batch.put(NEW, ledger.last_applied().to_string());
+    ledger.leave_cluster(batch).map_err(io::Error::other)
 }
 
 /// Checks the stored state, and returns whether this node may create a cluster.
@@ -48,22 +100,13 @@ pub(super) async fn check(
     peers: &Peers,
 ) -> io::Result<bool> {
     let position = machine.position();
-    let within = Duration::from_secs(1);
     if position.cluster.is_empty() {
-        let mut creates = config.bootstrap;
         // A first node that has lost its storage must not create a second cluster.
-        for seed in config
-            .seeds
-            .iter()
-            .filter(|seed| **seed != config.address())
-        {
-            creates = creates
-                && !peers
-                    .status(&Recipient::any(seed), within)
-                    .await
-                    .is_ok_and(|status| status.role != "new");
-        }
-        if !creates && ledger.last_applied() > 0 {
+        let creates = config.bootstrap && {
+            let seeds = ask_around(config, peers, BTreeSet::new()).await;
+            seeds.iter().all(|seed| seed.with_state().is_none())
+        };
+        if !creates && has_own_data(ledger)? {
             return Err(io::Error::other(
                 "this storage has its own data, which joining a cluster would replace: join with an empty storage.path, \
                  or create a new cluster with cluster.bootstrap",
@@ -75,22 +118,22 @@ pub(super) async fn check(
     if members.nodes().count() > 1 && position.changesets != ledger.last_applied() {
         return Err(io::Error::other(
             "this storage was changed while the node ran without `cluster`: remove the node from the cluster, and join \
-             with another node.id and an empty storage.path",
+             with an empty storage.path",
         ));
     }
     if let Some(before) = members
         .get_node(&id)
-        .filter(|before| before.address != config.address())
+        .filter(|before| before.address != peers.me().address)
         && peers
-            .status(&Recipient::member(id, before), within)
+            .status(&Recipient::member(id, before), peers.times().survey)
             .await
             .is_ok()
     {
         return Err(io::Error::other(format!(
-            "this storage is a copy, and node {id} still runs at {}: stop that node, or join with another node.id and an \
-             empty storage.path",
+            "this storage is a copy, and node {id} still runs at {}: stop that node, or use an empty storage.path",
             before.address
         )));
     }
+    // A start that was interrupted while it created the cluster goes on with that.
     Ok(config.bootstrap)
 }

@@ -1,55 +1,37 @@
-//! What each node of the cluster does, as any node reports it. Each node asks all others once a second, and logs what
-//! changes.
+//! The status and the problems of this node and of its cluster: for other nodes, the Admin API and the metrics.
 
-use super::peers::Recipient;
 use super::releases::RELEASE;
+use super::survey::Seen;
 use super::wire::NodeStatus;
 use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
-
-/// How long a report waits for a node.
-const WITHIN: Duration = Duration::from_millis(250);
-
-/// The interval of the regular requests, and their timeout.
-const INTERVAL: Duration = Duration::from_secs(1);
-
-/// What this node knows about another one.
-#[derive(Clone, Default)]
-pub(super) struct Seen {
-    /// Its last answer.
-    pub(super) status: Option<NodeStatus>,
-    /// Why the last request failed.
-    pub(super) error: Option<String>,
-    /// Its time in milliseconds since 1970, and when that was.
-    pub(super) clock: Option<(i64, Instant)>,
-}
 
 impl Cluster {
     pub(super) fn own_status(&self) -> NodeStatus {
-        let (members, position) = (self.members(), self.machine.position());
+        let position = self.machine.position();
         let role = if position.applied.is_none() {
             "new"
         } else if self.is_removed() {
             "removed"
         } else if self.leads() {
             "leader"
-        } else if members.voter_ids().any(|id| id == self.id) {
+        } else if self.votes(self.id) {
             "follower"
         } else {
             "learner"
         };
         let stale = || self.control.stale().map(|stale| stale.to_string());
-        let problem = self.problem().or_else(stale);
         let term = self.raft.metrics().borrow().current_term;
+        let contacts = self.hints.lock().answering();
         let state = self.control.ledger().committed();
-        let mut hash = self.hash.lock();
-        if hash.0 != state.revision() || hash.1.is_empty() {
-            *hash = (state.revision(), state.hash());
-        }
+        let state_hash = {
+            let mut hash = self.hash.lock();
+            if hash.0 != state.revision() || hash.1.is_empty() {
+                *hash = (state.revision(), state.hash());
+            }
+            hash.1.clone()
+        };
         NodeStatus {
             id: self.id,
             member: self.me.clone(),
@@ -57,46 +39,118 @@ impl Cluster {
             role: role.to_owned(),
             term,
             applied_revision: state.revision(),
-            state_hash: hash.1.clone(),
+            state_hash,
             applied: position.applied.map_or(0, |place| place.index),
             removed: position.removed(),
             time: clock::now(),
-            problem,
+            problem: self.problem().or_else(stale),
+            members: position.roster.identities(),
+            cluster: position.cluster,
+            origin: position.origin,
+            contacts,
+            expect: self.config.expect,
+            halted: self.is_halted(),
+            stopping: self.is_stopping(),
+            no_majority: self.lacks_majority(),
         }
     }
 
-    /// Whether this node was removed from the cluster.
-    pub(super) fn is_removed(&self) -> bool {
-        self.removed.load(Relaxed) || self.machine.read(|at| at.removed().contains(&self.id))
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stopping.load(Relaxed)
+    }
+
+    /// Why this node cannot take part until it restarts.
+    pub(super) fn failure(&self) -> Option<String> {
+        let stopped = || {
+            let state = self.raft.metrics().borrow().running_state.clone();
+            state.err().map(|error| error.to_string())
+        };
+        self.machine.flush().failure().or_else(stopped)
+    }
+
+    /// Whether this node cannot write its log.
+    pub(super) fn is_halted(&self) -> bool {
+        self.machine.disk().full().is_some() || self.failure().is_some()
     }
 
     /// What keeps this node from working normally in the cluster.
     pub(super) fn problem(&self) -> Option<String> {
-        if self.is_removed() {
-            return Some("this node was removed from the cluster: it serves its last state until you stop it".to_owned());
+        if let Some(rival) = self.rival.lock().clone() {
+            return Some(rival.problem());
         }
-        if let Err(error) = &self.raft.metrics().borrow().running_state {
+        let refused = self.refused.lock().clone();
+        if self.is_dropped() {
+            return refused.or_else(|| {
+                Some(
+                    "the cluster has dropped this node while it was unreachable: it joins again"
+                        .to_owned(),
+                )
+            });
+        }
+        if self.is_removed() {
+            return Some("this node was removed from the cluster: stop it, or start it with an empty storage.path".to_owned());
+        }
+        if let Some(error) = self.failure() {
             return Some(format!(
                 "this node no longer follows the cluster, restart it: {error}"
             ));
         }
-        let full = self
-            .machine
-            .disk()
-            .full()
-            .map(|error| format!("the disk is full: {error}"));
-        full.or_else(|| self.refused.lock().clone())
+        let full = self.machine.disk().full();
+        full.map(|error| format!("the disk is full: {error}"))
+            .or(refused)
             .or_else(|| self.clock_problem())
     }
 
-    /// Set if the last requests have reached no majority of the voters.
-    pub(super) fn quorum_problem(&self) -> Option<String> {
+    /// The number of voters that answer and can write their log, and the number of all voters.
+    fn voters(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
-        let seen = self.seen.lock();
-        let failed = |id: &&u64| seen.get(*id).is_some_and(|seen| seen.error.is_some());
-        let (all, lost) = (voters.len(), voters.iter().filter(failed).count());
-        (lost > 0 && 2 * lost >= all)
-            .then(|| format!("changes are refused, because {lost} of {all} voters are unreachable"))
+        let (is_halted, seen) = (self.is_halted(), self.seen.lock());
+        let works = |id: &&u64| match **id == self.id {
+            true => !is_halted,
+            false => seen.get(*id).is_none_or(|seen| seen.failing.is_none()),
+        };
+        (voters.iter().filter(works).count(), voters.len())
+    }
+
+    fn lacks_majority(&self) -> bool {
+        let (working, all) = self.voters();
+        all > 0 && 2 * working <= all
+    }
+
+    /// Whether this node is, or reaches, a leader that has a majority.
+    pub(super) fn has_leader(&self) -> bool {
+        if self.leads() {
+            return self.has_quorum() && !self.lacks_majority();
+        }
+        let lacks_majority = self.lacks_majority();
+        // The previous release does not say whether it has a majority.
+        let leads = |status: &NodeStatus| {
+            status.role == "leader"
+                && !status.no_majority
+                && !(status.cluster.is_empty() && lacks_majority)
+        };
+        self.seen
+            .lock()
+            .values()
+            .filter_map(Seen::answer)
+            .any(leads)
+    }
+
+    /// Set if this node reaches neither a majority of the voters nor a leader that does.
+    pub(super) fn quorum_problem(&self) -> Option<String> {
+        let (working, all) = self.voters();
+        (self.lacks_majority() && !self.has_leader()).then(|| {
+            format!(
+                "changes are refused, because {} of {all} voters are unreachable or have no working disk: start or repair \
+                 them; if they are lost for good, see `dgate cluster recover`",
+                all - working
+            )
+        })
+    }
+
+    /// What `/readyz` says about the cluster while this node is ready.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.problem().or_else(|| self.quorum_problem())
     }
 
     /// The number of committed entries after `applied`, as far as this node knows.
@@ -136,90 +190,21 @@ impl Cluster {
         metrics::gauge!("dgate_cluster_leader").set(is("leader"));
         metrics::gauge!("dgate_cluster_lag_entries").set(self.lag(own.applied) as f64);
         metrics::gauge!("dgate_cluster_nodes").set(self.members().nodes().count() as f64);
-    }
-
-    /// Asks all other members for their status.
-    pub(super) async fn survey(&self, within: Duration) -> BTreeMap<u64, Seen> {
-        let members = self.members();
-        let others = members.nodes().filter(|(id, _)| **id != self.id);
-        let others: Vec<_> = others
-            .map(|(id, member)| self.ask_status(*id, Recipient::member(*id, member), within))
-            .collect();
-        let answers = futures_util::future::join_all(others).await;
-        self.seen
-            .lock()
-            .retain(|id, _| members.get_node(id).is_some());
-        answers.into_iter().collect()
-    }
-
-    async fn ask_status(&self, id: u64, to: Recipient, within: Duration) -> (u64, Seen) {
-        let asked = Instant::now();
-        let answer = self.peers.status(&to, within).await;
-        let mut all = self.seen.lock();
-        let seen = all.entry(id).or_default();
-        seen.error = answer.as_ref().err().map(ToString::to_string);
-        if let Ok(status) = answer {
-            self.committed.fetch_max(status.applied, Relaxed);
-            // The leader stops sending to a removed node, which may miss the entry that removes it.
-            self.removed
-                .fetch_or(status.removed.contains(&self.id), Relaxed);
-            if asked.elapsed() < INTERVAL {
-                seen.clock = Some((status.time, asked));
-            }
-            seen.status = Some(status);
-        }
-        (id, seen.clone())
-    }
-
-    /// Keeps the knowledge about the other nodes fresh, and logs problems when they change.
-    pub(super) async fn watch(self: Arc<Self>) {
-        let (mut leader, mut problem, mut before) = (None, None, BTreeMap::<u64, Seen>::new());
-        loop {
-            let seen = self.survey(INTERVAL).await;
-            for (node, now) in &seen {
-                match (
-                    &now.error,
-                    before.get(node).and_then(|seen| seen.error.as_ref()),
-                ) {
-                    (Some(error), known) if known != Some(error) => {
-                        tracing::warn!(node, error, "a node of the cluster is unavailable");
-                    }
-                    (None, Some(_)) => {
-                        tracing::info!(node, "a node of the cluster is available again")
-                    }
-                    _ => {}
-                }
-            }
-            before = seen;
-            let now = self.leader().map(|(id, _)| id);
-            if now.is_some() && now != leader {
-                leader = now;
-                tracing::info!(leader, "a node leads the cluster");
-            }
-            if self.raft.metrics().borrow().running_state == Err(openraft::error::Fatal::Stopped) {
-                return;
-            }
-            let (removed, now) = (self.is_removed(), self.problem());
-            if let Some(reason) = now.as_ref().filter(|_| now != problem) {
-                tracing::error!(
-                    id = self.id,
-                    reason,
-                    "this node has a problem in the cluster"
-                );
-            }
-            problem = now;
-            if removed {
-                self.raft.runtime_config().elect(false);
-                return;
-            }
-            self.maintain().await;
-            tokio::time::sleep(INTERVAL).await;
+        let (working, all) = self.voters();
+        metrics::gauge!("dgate_cluster_voters").set(all as f64);
+        metrics::gauge!("dgate_cluster_reachable_voters").set(working as f64);
+        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.has_leader()));
+        metrics::counter!("dgate_cluster_leader_changes_total")
+            .absolute(self.leader_changes.load(Relaxed));
+        for (certificate, time) in self.peers.trust().expiries() {
+            metrics::gauge!("dgate_cluster_certificate_expiry_timestamp_seconds", "certificate" => *certificate)
+                .set(*time as f64);
         }
     }
 
-    /// All nodes: `{nodes: […], leader}`.
+    /// All nodes: `{nodes: […], leader, problem}`.
     pub(crate) async fn status(&self) -> Json {
-        let mut known = self.survey(WITHIN).await;
+        let mut known = self.survey(self.times.report).await;
         known.entry(self.id).or_default().status = Some(self.own_status());
         let members = self.members();
         let nodes = known.iter().filter_map(|(id, seen)| {
@@ -229,13 +214,12 @@ impl Cluster {
                 members.get_node(id)?
             };
             let status = seen.status.as_ref();
-            let role = match status {
-                Some(status) if seen.error.is_none() && status.role != "new" => {
-                    status.role.as_str()
-                }
-                _ if members.voter_ids().any(|voter| voter == *id) => "follower",
+            let role = match seen.answer() {
+                Some(status) if status.has_state() => status.role.as_str(),
+                _ if self.votes(*id) => "follower",
                 _ => "learner",
             };
+            let host = &status.map_or(member, |status| &status.member).host;
             Some(json!({
                 "id": id,
                 "role": role,
@@ -245,10 +229,24 @@ impl Cluster {
                 "reachable": seen.error.is_none(),
                 "lag": self.lag(status.map_or(0, |s| s.applied)),
                 "address": member.address,
+                "host": (!host.is_empty()).then_some(host),
                 "release": status.map(|s| &s.release),
                 "problem": seen.error.as_ref().or_else(|| status?.problem.as_ref()),
             }))
         });
-        json!({"nodes": nodes.collect::<Vec<_>>(), "leader": self.leader().map(|(id, _)| id)})
+        let leader = self
+            .leader()
+            .map(|(id, _)| id)
+            .filter(|_| self.has_leader());
+        json!({"nodes": nodes.collect::<Vec<_>>(), "leader": leader, "problem": self.why_no_changes()})
+    }
+
+    /// Why the cluster accepts no changes, as far as this node can tell.
+    fn why_no_changes(&self) -> Option<String> {
+        if !self.machine.has_state() || self.is_removed() || self.rival.lock().is_some() {
+            return self.why_not_ready();
+        }
+        let election = || (!self.has_leader()).then(|| "the cluster has no leader".to_owned());
+        self.quorum_problem().or_else(election)
     }
 }

@@ -2,12 +2,15 @@
 
 use crate::config::{ClusterConfig, ClusterTlsConfig};
 use dgate_core::pem;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use x509_parser::certificate::X509Certificate;
 
 /// What a connection to or from another node needs.
 #[derive(Clone)]
@@ -16,6 +19,7 @@ pub(super) enum Trust {
     Certificates {
         server: Arc<ServerConfig>,
         client: Arc<ClientConfig>,
+        expiries: Vec<(&'static str, i64)>,
     },
     /// A secret in each request, on loopback only.
     Secret(Arc<str>),
@@ -36,7 +40,7 @@ impl Trust {
     /// Reads the files of a configuration, which are relative to `base`.
     pub(super) fn read(config: &ClusterConfig, base: &Path) -> io::Result<Self> {
         match (&config.tls, &config.secret) {
-            (Some(tls), _) => Self::certificates(tls, base),
+            (Some(tls), _) => Self::certificates(tls, &config.seeds, base),
             (None, Some(secret)) => Ok(Self::Secret(secret.as_str().into())),
             (None, None) => Err(io::Error::other(
                 "cluster.tls or cluster.secret is required",
@@ -44,7 +48,15 @@ impl Trust {
         }
     }
 
-    fn certificates(tls: &ClusterTlsConfig, base: &Path) -> io::Result<Self> {
+    /// When the certificates of this node and of its authority expire, in seconds since 1970.
+    pub(super) fn expiries(&self) -> &[(&'static str, i64)] {
+        match self {
+            Self::Certificates { expiries, .. } => expiries,
+            Self::Secret(_) => &[],
+        }
+    }
+
+    fn certificates(tls: &ClusterTlsConfig, seeds: &[String], base: &Path) -> io::Result<Self> {
         let path = |file: &PathBuf| base.join(file);
         let (ca, cert, key) = (
             path(&tls.ca_cert_file),
@@ -52,8 +64,9 @@ impl Trust {
             path(&tls.key_file),
         );
         let mut roots = RootCertStore::empty();
-        for authority in pem::certificates(&read(&ca)?).map_err(|e| invalid(&ca, e))? {
-            roots.add(authority).map_err(|e| invalid(&ca, e))?;
+        let authorities = pem::certificates(&read(&ca)?).map_err(|e| invalid(&ca, e))?;
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(|e| invalid(&ca, e))?;
         }
         let roots = Arc::new(roots);
         let chain: Vec<CertificateDer<'static>> =
@@ -70,17 +83,102 @@ impl Trust {
             .with_single_cert(chain.clone(), private.clone_key())
             .map_err(|e| invalid(&cert, e))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
+        let expiries = expiries(&chain, &authorities);
+        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
+        let servers = Servers {
+            verifier: servers.build().map_err(|e| invalid(&ca, e))?,
+            seeds: seeds.iter().filter_map(|seed| name_of(seed).ok()).collect(),
+        };
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers))
             .with_client_auth_cert(chain, private)
             .map_err(|e| invalid(&cert, e))?;
         client.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self::Certificates {
             server: Arc::new(server),
             client: Arc::new(client),
+            expiries,
         })
+    }
+}
+
+fn expiries(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+) -> Vec<(&'static str, i64)> {
+    fn parsed<'a>(all: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
+        let read = all
+            .iter()
+            .filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+        read.map(|(_, certificate)| certificate).collect()
+    }
+    let (chain, authorities) = (parsed(chain), parsed(authorities));
+    let end = |certificate: &X509Certificate<'_>| certificate.validity.not_after.timestamp();
+    // While the authority is replaced, the file contains two.
+    let issuers = authorities.iter().filter(|authority| {
+        chain
+            .iter()
+            .any(|own| own.issuer.as_raw() == authority.subject.as_raw())
+    });
+    let node = chain.iter().map(end).min().map(|time| ("node", time));
+    let authority = issuers.map(end).max().map(|time| ("authority", time));
+    node.into_iter().chain(authority).collect()
+}
+
+/// Accepts a certificate of the authority for the address of a node, or for a seed. Nodes that share one file share one
+/// certificate, which cannot name the addresses that a platform gives them.
+#[derive(Debug)]
+struct Servers {
+    verifier: Arc<WebPkiServerVerifier>,
+    seeds: Vec<ServerName<'static>>,
+}
+
+impl ServerCertVerifier for Servers {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verify = |name: &ServerName<'_>| {
+            self.verifier
+                .verify_server_cert(certificate, chain, name, ocsp, now)
+        };
+        verify(name).or_else(|error| {
+            self.seeds
+                .iter()
+                .find_map(|seed| verify(seed).ok())
+                .ok_or(error)
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
     }
 }
 

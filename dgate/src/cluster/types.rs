@@ -36,6 +36,9 @@ pub(crate) struct Member {
     pub(super) storage: String,
     /// The [`kinds`] of its release.
     pub(super) commands: String,
+    /// The name of its machine or container.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) host: String,
 }
 
 /// The kinds of commands that this release knows, one letter each. A command needs a new letter if the previous release
@@ -120,6 +123,15 @@ pub(super) struct Place {
     pub(super) index: u64,
 }
 
+impl Place {
+    /// The place of the first entry, which no leader has written.
+    pub(super) const FIRST: Self = Self {
+        term: 0,
+        node: 0,
+        index: 0,
+    };
+}
+
 impl From<LogId<u64>> for Place {
     fn from(id: LogId<u64>) -> Self {
         Self {
@@ -185,6 +197,21 @@ impl Roster {
     pub(super) fn membership(&self) -> Membership<u64, Member> {
         let members = self.members.iter().cloned();
         Membership::new(self.voters.clone(), members.collect::<BTreeMap<_, _>>())
+    }
+
+    /// Whether a node with this storage is a member.
+    pub(super) fn contains(&self, id: u64, storage: &str) -> bool {
+        self.members
+            .iter()
+            .any(|(member, node)| *member == id && node.storage == storage)
+    }
+
+    /// The ids of all members and of their storages.
+    pub(super) fn identities(&self) -> Vec<(u64, String)> {
+        let members = self.members.iter();
+        members
+            .map(|(id, node)| (*id, node.storage.clone()))
+            .collect()
     }
 
     /// The groups of voters.
@@ -258,6 +285,35 @@ pub(super) struct Position {
     pub(super) changesets: u64,
     /// The ids of removed nodes.
     pub(super) retired: BTreeSet<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) origin: Origin,
+}
+
+/// What decides between two clusters that meet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Origin {
+    /// Milliseconds since 1970, or 0 if it is unknown.
+    pub(super) created: i64,
+    /// All changes so far came from configuration files.
+    pub(super) unwritten: bool,
+    /// The ids that the cluster had before its recoveries.
+    pub(super) replaces: Vec<String>,
+}
+
+impl Origin {
+    pub(super) fn now(unwritten: bool) -> Self {
+        Self {
+            created: super::clock::now().max(1),
+            unwritten,
+            replaces: Vec::new(),
+        }
+    }
+}
+
+/// New fields are left out while they have their default, so that the formats of the previous release stay the same.
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Position {

@@ -1,7 +1,7 @@
 //! Messages between nodes: an HTTP/2 request with frames, each with its length in four bytes. The first frame is a head in
 //! JSON, and the others are texts as they are stored, such as commands.
 
-use super::types::{Ballot, Head, LogEntry, Member, Place, Types};
+use super::types::{Ballot, Head, LogEntry, Member, Origin, Place, Types, is_default};
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
@@ -300,6 +300,34 @@ pub(crate) struct NodeStatus {
     /// Milliseconds since 1970.
     pub(super) time: i64,
     pub(super) problem: Option<String>,
+    /// The id of its cluster. The previous release sends neither this nor the following fields.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) cluster: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) origin: Origin,
+    /// The ids of the members and of their storages, at `applied`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) members: Vec<(u64, String)>,
+    /// Addresses at which it has reached other nodes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) contacts: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) expect: Option<u64>,
+    /// It cannot write its log.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) halted: bool,
+    /// Its process ends.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) stopping: bool,
+    /// It reaches no majority of the voters.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) no_majority: bool,
+}
+
+impl NodeStatus {
+    pub(super) fn has_state(&self) -> bool {
+        self.role != "new"
+    }
 }
 
 /// A change of the members.
@@ -327,6 +355,10 @@ pub(crate) enum Change {
         id: u64,
     },
     Transfer {
+        id: u64,
+    },
+    /// A voter stops, in a cluster with `expect`.
+    Stop {
         id: u64,
     },
 }

@@ -1,9 +1,10 @@
 //! Changes and consistent reads on any node. A change goes to the leader, which compiles and proposes it. It is answered as
 //! soon as the node that received it has applied it, so that a client reads its own writes there.
 
+use super::peers::Recipient;
 use super::types::{Command, Work};
 use super::wire::{self, ReadFrom, Taken};
-use super::{Cluster, host, random_id, releases};
+use super::{Cluster, Node, host, random_id, releases};
 use crate::config::{Diagnostic, Span};
 use crate::control::{Applied, Rejection};
 use crate::ledger::{Entry, Log};
@@ -27,7 +28,7 @@ const READ: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(30);
 
 /// The cluster as the log in front of the ledger.
-pub(super) struct Front(pub(super) Arc<Cluster>);
+pub(super) struct Front(pub(super) Arc<Node>);
 
 impl Front {
     /// Waits for work on the cluster's runtime, also from a thread that belongs to another runtime.
@@ -36,7 +37,7 @@ impl Front {
         work: impl Future<Output = Result<T, Rejection>> + Send + 'static,
     ) -> Result<T, Rejection> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        self.0.runtime.spawn(async move {
+        self.0.cluster().runtime.spawn(async move {
             let _ = sender.send(work.await);
         });
         receiver.recv().unwrap_or(Err(Rejection::Unconfirmed))
@@ -45,33 +46,30 @@ impl Front {
 
 impl Log for Front {
     fn propose(&self, entry: Entry) -> Result<Applied, Rejection> {
-        let cluster = self.0.clone();
+        let cluster = self.0.cluster();
         self.wait(async move { cluster.propose(entry).await })
     }
 
     fn catch_up(&self) -> Result<(), Rejection> {
-        let cluster = self.0.clone();
+        let cluster = self.0.cluster();
         self.wait(async move { cluster.catch_up().await })
     }
 
+    fn has_state(&self) -> bool {
+        self.0.cluster().has_state()
+    }
+
     fn leadership(&self) -> Option<(u64, bool)> {
-        let (leader, _) = self.0.leader()?;
-        let term = self.0.raft.metrics().borrow().current_term;
-        Some((term, leader == self.0.id))
+        let cluster = self.0.cluster();
+        let (leader, _) = cluster.leader()?;
+        let term = cluster.raft.metrics().borrow().current_term;
+        Some((term, leader == cluster.id))
     }
 
     fn figures(&self) -> Vec<((u64, u64), Figures)> {
-        let cluster = self.0.clone();
+        let cluster = self.0.cluster();
         self.wait(async move { Ok(cluster.figures().await) })
             .unwrap_or_default()
-    }
-
-    fn problem(&self) -> Option<String> {
-        self.0.problem().or_else(|| self.0.quorum_problem())
-    }
-
-    fn has_state(&self) -> bool {
-        self.0.machine.has_state()
     }
 }
 
@@ -95,9 +93,7 @@ impl Cluster {
 
     /// Whether this node applies new entries of the log.
     fn follows(&self) -> bool {
-        !self.is_removed()
-            && self.machine.disk().full().is_none()
-            && self.raft.metrics().borrow().running_state.is_ok()
+        !self.is_removed() && !self.is_halted() && self.rival.lock().is_none()
     }
 
     pub(super) async fn propose(&self, entry: Entry) -> Result<Applied, Rejection> {
@@ -271,14 +267,17 @@ impl Cluster {
         let within = self.config.election_timeout[1].get();
         let (sender, mut answers) = tokio::sync::mpsc::unbounded_channel();
         for (id, node) in members.nodes().filter(|(id, _)| voters.contains(id)) {
-            let (peers, address, sender) =
-                (self.peers.clone(), node.address.clone(), sender.clone());
+            let (peers, to, sender) = (
+                self.peers.clone(),
+                Recipient::member(*id, node),
+                sender.clone(),
+            );
             let is_self = *id == self.id;
             host::spawn(async move {
                 // A follower of any release answers this message at once.
                 if is_self
                     || peers
-                        .call(&address, "read", wire::message(&()), within)
+                        .call_to(&to, "read", wire::message(&()), within)
                         .await
                         .is_ok()
                 {
@@ -306,8 +305,7 @@ impl Cluster {
     }
 
     pub(super) fn leads(&self) -> bool {
-        self.machine.disk().full().is_none()
-            && self.raft.metrics().borrow().state == ServerState::Leader
+        !self.is_halted() && self.raft.metrics().borrow().state == ServerState::Leader
     }
 
     /// Whether a majority has answered this leader recently.
@@ -339,7 +337,7 @@ impl Cluster {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return ReadFrom::NotLeader { leader };
         }
-        match timeout(Duration::from_secs(1), self.raft.get_read_log_id()).await {
+        match timeout(self.times.survey, self.raft.get_read_log_id()).await {
             Ok(Ok((read, _))) => ReadFrom::Index(read.map(|id| id.index)),
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)))) => {
                 ReadFrom::NotLeader { leader: None }

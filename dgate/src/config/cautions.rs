@@ -15,10 +15,16 @@ impl Config {
     /// All warnings about the file.
     #[cfg(feature = "cli")]
     pub(crate) fn cautions(&self) -> Vec<Caution> {
-        match self.admin.listen.get() {
+        let mut found = match self.admin.listen.get() {
             Some(address) => self.admin.cautions(!address.is_loopback()),
             None => Vec::new(),
-        }
+        };
+        found.extend(
+            self.cluster
+                .as_ref()
+                .and_then(|cluster| cluster.caution(self.node.id)),
+        );
+        found
     }
 }
 

@@ -20,7 +20,8 @@ pub struct ClusterConfig {
     /// Address for the other nodes. Beyond loopback, it needs `tls`.
     #[serde(default = "listen")]
     pub listen: ListenAddr,
-    /// Host and port that other nodes use to reach this node. Default: `listen`.
+    /// Host and port that other nodes use to reach this node. Default: `listen`. With `expect` and a listener on all
+    /// interfaces, it is the address of the interface that leads to the seeds.
     #[serde(default)]
     pub advertise: Option<String>,
     /// Creates a new cluster with this node, at its first start.
@@ -30,6 +31,11 @@ pub struct ClusterConfig {
     /// and `bootstrap`, the node waits for `dgate cluster add`.
     #[serde(default)]
     pub seeds: Vec<String>,
+    /// Number of voters, for nodes that share one file. The nodes form a cluster as soon as this many answer, get
+    /// generated ids, and replace lost nodes by themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 9))]
+    pub expect: Option<u64>,
     /// Certificates for mutual TLS between the nodes.
     #[serde(default)]
     pub tls: Option<ClusterTlsConfig>,
@@ -92,17 +98,27 @@ impl fmt::Debug for ClusterConfig {
             .field("listen", &self.listen)
             .field("advertise", &self.advertise)
             .field("seeds", &self.seeds)
+            .field("expect", &self.expect)
             .field("tls", &self.tls)
             .finish_non_exhaustive()
     }
 }
 
 impl ClusterConfig {
-    /// The address under which the other nodes reach this one.
+    /// The configured address under which the other nodes reach this one: `advertise`, or else `listen`.
     pub fn address(&self) -> String {
         self.advertise
             .clone()
             .unwrap_or_else(|| self.listen.to_string())
+    }
+
+    /// A warning about a `node.id` that has no effect.
+    #[cfg(feature = "cli")]
+    pub(crate) fn caution(&self, id: u64) -> Option<super::cautions::Caution> {
+        (self.expect.is_some() && id != 1).then_some(super::cautions::Caution {
+            pointer: "/node/id",
+            detail: "`node.id` has no effect with `cluster.expect`, because the id is in the storage: remove it",
+        })
     }
 
     /// Whether a text has the form `host:port`.
@@ -178,7 +194,21 @@ impl ClusterConfig {
                 "heartbeat must be at most half of the shorter election_timeout",
             );
         }
-        if self.advertise.is_none() && self.listen.get().ip().is_unspecified() {
+        match self.expect {
+            Some(_) if self.bootstrap => wrong(
+                "/bootstrap",
+                "`bootstrap` and `expect` exclude each other: remove `bootstrap`, and the nodes create the cluster together",
+            ),
+            Some(2..) if self.seeds.is_empty() => wrong(
+                "/expect",
+                "`expect` needs `seeds`: a DNS name with the addresses of all nodes, or a list of them",
+            ),
+            _ => {}
+        }
+        if self.expect.is_none()
+            && self.advertise.is_none()
+            && self.listen.get().ip().is_unspecified()
+        {
             wrong(
                 "/advertise",
                 "`advertise` is required, because `listen` names no specific address",

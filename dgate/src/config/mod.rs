@@ -151,7 +151,7 @@ impl Config {
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct NodeConfig {
-    /// Number of this node, unique in a cluster, from 1.
+    /// Number of this node, unique in a cluster, from 1. It has no effect with `cluster.expect`.
     #[schemars(range(min = 1))]
     pub id: u64,
     /// Labels of this node.

@@ -53,9 +53,6 @@ struct Shared {
     /// The router inside the program's own layers. `None` without such layers, which saves a box.
     layered: Option<Pipeline>,
     control: Arc<Control>,
-    /// Set once if this gateway is part of a cluster.
-    #[cfg(feature = "cluster")]
-    cluster: std::sync::OnceLock<Arc<crate::cluster::Cluster>>,
 }
 
 /// The settings and the current snapshot, which every request uses.
@@ -64,6 +61,9 @@ struct Edge {
     snapshot: Current,
     /// The target port of `redirect_https`.
     https: access::Https,
+    /// Set once if this gateway is part of a cluster.
+    #[cfg(feature = "cluster")]
+    node: std::sync::OnceLock<Arc<crate::cluster::Node>>,
 }
 
 impl DGate {
@@ -72,14 +72,14 @@ impl DGate {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
             https: access::Https::default(),
+            #[cfg(feature = "cluster")]
+            node: std::sync::OnceLock::new(),
         });
         let layered = layers::stack(&edge, layers);
         Self(Arc::new(Shared {
             edge,
             layered,
             control: Arc::new(control),
-            #[cfg(feature = "cluster")]
-            cluster: std::sync::OnceLock::new(),
         }))
     }
 
@@ -90,13 +90,13 @@ impl DGate {
 
     /// The cluster that this gateway is part of.
     #[cfg(feature = "cluster")]
-    pub(crate) fn cluster(&self) -> Option<&Arc<crate::cluster::Cluster>> {
-        self.0.cluster.get()
+    pub(crate) fn cluster(&self) -> Option<Arc<crate::cluster::Cluster>> {
+        self.0.edge.node.get().map(|node| node.cluster())
     }
 
     #[cfg(feature = "cluster")]
-    pub(crate) fn set_cluster(&self, cluster: Arc<crate::cluster::Cluster>) {
-        let _ = self.0.cluster.set(cluster);
+    pub(crate) fn set_node(&self, node: Arc<crate::cluster::Node>) {
+        let _ = self.0.edge.node.set(node);
         self.0.control.supervise_rollouts();
     }
 
@@ -257,6 +257,17 @@ impl Edge {
                     },
                     None => Ok(route.pipeline.clone()),
                 };
+            }
+            // Clients and caches take 404 and 405 as final.
+            #[cfg(feature = "cluster")]
+            Ok(_)
+                if self
+                    .node
+                    .get()
+                    .is_some_and(|node| node.cluster().lacks_routes()) =>
+            {
+                Error::new(ErrorKind::NotReady)
+                    .with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
             }
             Ok(Resolved::MethodNotAllowed(methods)) => {
                 let allow = methods.allow_header();

@@ -79,6 +79,20 @@ impl Ledger {
         self.inner.lock().meta.former_file.clone()
     }
 
+    /// Adds to a batch that this node has no place in a cluster and has never applied a file, and writes it durably.
+    /// The next cluster has another key for digests.
+    pub(crate) fn leave_cluster(&self, mut batch: Batch) -> Result<(), LedgerError> {
+        let mut inner = self.inner.lock();
+        write(&mut batch, &inner.file, &BTreeMap::new());
+        batch
+            .delete(layout::HAD_FILE)
+            .delete(MARK)
+            .delete(layout::POSITION);
+        self.store.write(batch)?;
+        inner.file = Arc::default();
+        Ok(self.store.sync()?)
+    }
+
     pub(super) fn load_file(&self) -> Result<(), LedgerError> {
         let mut file = BTreeMap::new();
         self.scan(layout::FILE.as_bytes(), &mut |at, bytes| {

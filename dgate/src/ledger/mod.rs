@@ -48,6 +48,7 @@ use removal::Removal;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use time::OffsetDateTime;
+use transfer::Viewable;
 
 /// Maximum size in bytes of a page of resources, documents or revisions, regardless of its limit. It is about the
 /// maximum size of a body.
@@ -59,6 +60,8 @@ const HISTORY: u64 = 1000;
 /// The state of the control plane with its store.
 pub struct Ledger {
     store: Arc<dyn Store>,
+    /// The same store, for copies of the state.
+    viewable: Arc<Viewable>,
     codec: Codec,
     /// Number of stored revisions.
     history: u64,
@@ -89,6 +92,9 @@ type VisitWhile<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<bool, LedgerErro
 /// The keys of the entries in the log of a cluster, before their numbers.
 pub(crate) const CLUSTER_LOG: &[u8] = b"raft/log/";
 
+/// The key with the name of a snapshot file, while a node of a cluster installs it. The store has parts of two states then.
+pub(crate) const CLUSTER_INSTALLING: &[u8] = b"raft/installing";
+
 /// The place for which a command in the log of a cluster is encrypted.
 pub(crate) fn cluster_log_place(index: u64) -> String {
     format!("raft/log/{index}")
@@ -104,9 +110,6 @@ pub(crate) trait Log: Send + Sync {
 
     /// Whether this node has the state of the cluster, however old.
     fn has_state(&self) -> bool;
-
-    /// Why this node no longer follows the cluster, if so.
-    fn problem(&self) -> Option<String>;
 
     /// The term of the leader, and whether this node is the leader. `None` during an election.
     fn leadership(&self) -> Option<(u64, bool)>;
@@ -156,9 +159,12 @@ impl Ledger {
         if !(1..=FORMAT).contains(&meta.format) {
             return Err(LedgerError::Format { found: meta.format });
         }
+        let viewable = Arc::new(Viewable::new(store));
+        let store: Arc<dyn Store> = viewable.clone();
         let ledger = Self {
             removal: Removal::load(store.clone())?,
             store,
+            viewable,
             codec,
             history: history.max(1),
             inner: Mutex::new(Inner {

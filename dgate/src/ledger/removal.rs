@@ -288,7 +288,6 @@ pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
 
 impl Ledger {
     /// Removes all dead documents. Until the caller releases the lock, the store has only documents of the state.
-    #[allow(dead_code, reason = "for copies of the state")]
     pub(super) fn settle(&self, _: &mut Inner) -> Result<(), LedgerError> {
         while self.removal.shared.step()? {}
         Ok(())

@@ -7,6 +7,9 @@
 mod check;
 mod pages;
 mod replace;
+mod view;
+
+pub(super) use view::Viewable;
 
 use super::record::place;
 use super::revisions::ChangeRecord;
@@ -114,12 +117,14 @@ impl Line {
 }
 
 impl Ledger {
-    /// Copies the state at one moment. The first line is the position in the log of the cluster at that moment. Writers
-    /// wait until `write` has got all lines; it returns false to stop.
+    /// Copies the state at one moment, while writers go on. The first line is the position in the log of the cluster at
+    /// that moment. `write` returns false to stop.
     pub(crate) fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
-        let inner = self.inner.lock();
-        let state = self.committed();
+        let mut inner = self.inner.lock();
+        self.settle(&mut inner)?;
+        let (state, meta, view) = (self.committed(), inner.meta.clone(), self.viewable.view());
         let position = self.store.get(layout::POSITION)?;
+        drop(inner);
         let position = position.unwrap_or_else(|| b"{}".to_vec());
         if !write(&String::from_utf8_lossy(&position)) {
             return Ok(());
@@ -129,12 +134,12 @@ impl Ledger {
             lines.set(lines.get() + 1);
             write(&String::from_utf8_lossy(&to_bytes(line)))
         };
-        let digest_key = self.codec.open("meta/digest_key", &inner.meta.digest_key)?;
+        let digest_key = self.codec.open("meta/digest_key", &meta.digest_key)?;
         let mut go_on = line(&Line::State {
             version: VERSION,
             revision: state.revision(),
-            applied: inner.meta.applied,
-            oldest: inner.meta.oldest,
+            applied: meta.applied,
+            oldest: meta.oldest,
             digest_key,
         });
         for (key, stored) in state.all() {
@@ -151,7 +156,7 @@ impl Ledger {
         for rollout in state.rollouts().values() {
             go_on = go_on && line(&Line::Rollout(Box::new(Rollout::clone(rollout))));
         }
-        if go_on && self.copy_records(&self.store, &mut line)? {
+        if go_on && self.copy_records(&view, &mut line)? {
             line(&Line::End { lines: lines.get() });
         }
         Ok(())

@@ -340,6 +340,12 @@ impl Builder {
         crate::plugins::register(&mut self.registry);
         let globals = Settings::globals(&config);
         let ledger = open_storage(config.storage.as_ref(), &self.base)?;
+        let installing = ledger.storage().0.get(crate::ledger::CLUSTER_INSTALLING);
+        if config.cluster.is_none() && matches!(installing, Ok(Some(_))) {
+            return Err(StartError::Storage(
+                "this storage has only a part of a snapshot of its cluster: start it with `cluster` to complete it".to_owned(),
+            ));
+        }
         ledger.begin(time::OffsetDateTime::now_utc());
         let mut compiler = Compiler::new(Arc::new(self.registry), globals.clone())
             .with_upstream_layers(self.upstream_layers.clone());

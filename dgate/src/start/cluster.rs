@@ -1,6 +1,8 @@
 //! Makes a starting gateway a node of its cluster.
 
+use super::builder::ConfigFile;
 use crate::admin::Running;
+use crate::cluster::{Cluster, Node};
 use crate::config::{Config, Loaded};
 use crate::gateway::{DGate, Declared, StartError, take_declared};
 use parking_lot::Mutex;
@@ -22,8 +24,13 @@ pub(super) async fn start_cluster(
     let start =
         crate::cluster::Running::start(config.node.id, cluster.clone(), base, &folder, control);
     let running = start.await.map_err(StartError::io(what))?;
-    gateway.set_cluster(running.cluster().clone());
-    tracing::info!(address = cluster.address(), "cluster listens");
+    gateway.set_node(running.node().clone());
+    if let Some(caution) = cluster.caution(config.node.id) {
+        tracing::warn!("{}", caution.detail);
+    }
+    let cluster = running.node().cluster();
+    let (id, address) = cluster.identity();
+    tracing::info!(id, address, "cluster listens");
     Ok(Some(running))
 }
 
@@ -32,36 +39,64 @@ pub(super) async fn start_cluster(
 pub(super) type Pending = Arc<Mutex<Option<Loaded>>>;
 
 /// Applies the resources of the configuration file as soon as this node has the state of the cluster and there is a
-/// leader.
-pub(super) fn declare_in_cluster(gateway: DGate, pending: Pending, admin: Option<&Running>) {
-    let report = admin.map(Running::reload_failure);
-    std::thread::spawn(move || {
-        let control = gateway.control();
-        let log = control.ledger().log().cloned();
-        while log.as_ref().is_some_and(|log| !log.has_state()) {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        loop {
+/// leader. It does so again if the node leaves its cluster for an older one.
+pub(super) fn declare_in_cluster(
+    node: &Node,
+    gateway: DGate,
+    file: Option<ConfigFile>,
+    pending: Pending,
+    admin: Option<&Running>,
+) {
+    let report = Arc::new(admin.map(Running::reload_failure));
+    let start = move |is_again: bool| {
+        let (gateway, file, pending, report) = (
+            gateway.clone(),
+            file.clone(),
+            pending.clone(),
+            report.clone(),
+        );
+        std::thread::spawn(move || {
+            if is_again {
+                let mut pending = pending.lock();
+                *pending = pending.take().or_else(|| file?.load().ok());
+            }
+            let Some(cluster) = gateway.cluster() else {
+                return;
+            };
+            if let Err(error) = declare(&gateway, &cluster, &pending) {
+                tracing::error!(%error, "the cluster rejects the resources of the configuration file");
+                if let Some(report) = &*report {
+                    report(error.to_string());
+                }
+            }
+            cluster.file_is_done();
+        });
+    };
+    let again = start.clone();
+    node.after_restart(move || again(true));
+    start(false);
+}
+
+/// Blocks until the file is applied or rejected, or the node has left this cluster.
+fn declare(gateway: &DGate, cluster: &Cluster, pending: &Pending) -> Result<(), StartError> {
+    while !cluster.is_stopped() {
+        if cluster.has_state() {
             let pending = pending.lock();
-            let Some(file) = &*pending else { return };
+            let Some(file) = &*pending else { break };
             let declared = file.resources.as_ref().map(|bundle| Declared {
                 bundle,
                 files: &file.files,
                 source: file.source.as_deref(),
                 prefix: "/resources",
             });
-            match take_declared(control, declared.as_ref(), None) {
-                Ok(()) => return,
+            match take_declared(gateway.control(), declared.as_ref(), None) {
                 Err(StartError::Storage(_)) => drop(pending),
-                Err(error) => {
-                    tracing::error!(%error, "the cluster rejects the resources of the configuration file");
-                    if let Some(report) = report {
-                        report(error.to_string());
-                    }
-                    return;
-                }
+                result => return result,
             }
             std::thread::sleep(Duration::from_secs(1));
+        } else {
+            std::thread::sleep(Duration::from_millis(50));
         }
-    });
+    }
+    Ok(())
 }

@@ -157,8 +157,14 @@ impl Builder {
         }
         tell_service_manager(NotifyState::Ready);
         #[cfg(feature = "cluster")]
-        if cluster.is_some() {
-            declare_in_cluster(gateway.clone(), pending.clone(), admin.as_ref());
+        if let Some(cluster) = &cluster {
+            declare_in_cluster(
+                cluster.node(),
+                gateway.clone(),
+                file.clone(),
+                pending.clone(),
+                admin.as_ref(),
+            );
         }
         loop {
             tokio::select! {

@@ -1,6 +1,7 @@
 //! `dgate cluster`: the nodes of a cluster, and their certificates.
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use clap::ValueHint;
 use http::Method;
@@ -10,8 +11,12 @@ use super::Client;
 use super::failure::Failure;
 use super::table::{Table, plain};
 use crate::cli::certificates;
+use crate::cli::recover::Recover;
 
 const HINT: &str = "`dgate cluster status` lists the nodes";
+
+/// The exit code of `status --exit-code` for a cluster that accepts no changes.
+const UNAVAILABLE: u8 = 3;
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
@@ -21,13 +26,15 @@ pub(in crate::cli) enum Cluster {
     /// Add a running node that has neither `seeds` nor `bootstrap`
     ///
     /// The node joins as a learner. `dgate cluster promote` makes it a voter.
+    ///
+    /// This also takes a removed id again, if its node runs with an empty storage.
     Add {
         #[command(flatten)]
         node: Node,
         /// `cluster.advertise` of the node, as HOST:PORT
         address: String,
     },
-    /// Remove a node permanently; its id cannot be used again
+    /// Remove a node; it can only return with an empty storage
     Remove(Node),
     /// Give a node a vote
     Promote(Node),
@@ -35,6 +42,11 @@ pub(in crate::cli) enum Cluster {
     Demote(Node),
     /// Make another node the leader
     TransferLeader(Node),
+    /// Make a stopped node a cluster of one, after the majority is lost for good
+    ///
+    /// Run it on the surviving node with the newest state. The node keeps its resources, documents and history. The
+    /// command says what may be lost, and asks first.
+    Recover(Recover),
     /// Create certificates for mutual TLS between the nodes
     Cert {
         #[command(subcommand)]
@@ -45,6 +57,9 @@ pub(in crate::cli) enum Cluster {
 /// Arguments of `dgate cluster status`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Status {
+    /// Exit with code 3 if the cluster has no leader or no majority
+    #[arg(long)]
+    exit_code: bool,
     #[command(flatten)]
     client: Client,
 }
@@ -80,13 +95,10 @@ pub(in crate::cli) enum Cert {
 }
 
 impl Cluster {
-    pub(super) fn run(&self) -> Result<(), Failure> {
-        match self {
-            Self::Status(status) => {
-                let api = status.client.connection.open()?;
-                let answer = api.get("/api/v1/cluster")?.or_fail("cluster status", "")?;
-                Ok(status.client.output.show(&answer, table)?)
-            }
+    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+        let done = match self {
+            Self::Status(status) => return status.run(),
+            Self::Recover(recover) => return recover.run(),
             Self::Add { node, address } => node.change("add", Some(address)),
             Self::Remove(node) => node.change("remove", None),
             Self::Promote(node) => node.change("promote", None),
@@ -106,8 +118,44 @@ impl Cluster {
                 })?;
                 Ok(super::output::print(&files)?)
             }
+        };
+        done.map(|()| ExitCode::SUCCESS)
+    }
+}
+
+impl Status {
+    fn run(&self) -> Result<ExitCode, Failure> {
+        let api = self.client.connection.open()?;
+        let answer = api.get("/api/v1/cluster")?.or_fail("cluster status", "")?;
+        match self
+            .client
+            .output
+            .show(&answer, table)
+            .map_err(Failure::from)
+        {
+            // If the reader has closed the output, the exit code still applies.
+            Err(failure) if !failure.is_silent() => Err(failure),
+            _ if self.exit_code && !works(&answer) => Ok(ExitCode::from(UNAVAILABLE)),
+            _ => Ok(ExitCode::SUCCESS),
         }
     }
+}
+
+/// Whether the cluster accepts changes.
+fn works(status: &Value) -> bool {
+    if let Some(problem) = status.get("problem") {
+        return problem.is_null();
+    }
+    // A node of the previous release only lists the nodes.
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    let voters: Vec<_> = nodes
+        .filter(|node| node["role"] == "leader" || node["role"] == "follower")
+        .collect();
+    let reachable = voters
+        .iter()
+        .filter(|node| node["reachable"] == true)
+        .count();
+    !status["leader"].is_null() && 2 * reachable > voters.len()
 }
 
 impl Node {
@@ -128,7 +176,9 @@ impl Node {
 }
 
 fn table(status: &Value) -> String {
-    let mut table = Table::new(vec!["id", "role", "address", "revision", "lag", "state"]);
+    let mut table = Table::new(vec![
+        "id", "role", "address", "revision", "lag", "state", "host",
+    ]);
     for node in status["nodes"].as_array().into_iter().flatten() {
         let hash = plain(&node["state_hash"]);
         table.row(vec![
@@ -141,11 +191,15 @@ fn table(status: &Value) -> String {
             plain(&node["applied_revision"]),
             plain(&node["lag"]),
             hash.get(..12).unwrap_or(&hash).to_owned(),
+            plain(&node["host"]),
         ]);
     }
     let nodes = status["nodes"].as_array().into_iter().flatten();
     let problems = nodes
         .filter(|node| node["problem"].is_string())
         .map(|node| format!("node {}: {}\n", node["id"], plain(&node["problem"])));
-    table.text() + &problems.collect::<String>()
+    let overall = status["problem"]
+        .as_str()
+        .map(|_| format!("{}\n", plain(&status["problem"])));
+    table.text() + &problems.chain(overall).collect::<String>()
 }

@@ -24,7 +24,7 @@ mod table;
 mod target;
 mod write;
 
-use failure::Failure;
+pub(super) use failure::Failure;
 pub(super) use http::Connection;
 
 use std::process::ExitCode;
@@ -70,7 +70,8 @@ pub(super) enum Command {
     },
     /// Apply files as one change: either all of it, or nothing
     ///
-    /// A file can also be a backup from `dgate export --with-secrets`.
+    /// A file can also be a backup from `dgate export --with-secrets`. Documents that are too large for one change
+    /// follow in batches.
     Apply(apply::Apply),
     /// Show what `dgate apply` would change
     Diff(apply::Diff),
@@ -120,7 +121,7 @@ impl Command {
             Self::Rollback(rollback) => rollback.run().map(done),
             Self::Export(export) => export.run().map(done),
             #[cfg(feature = "cluster")]
-            Self::Cluster { command } => command.run().map(done),
+            Self::Cluster { command } => command.run(),
             Self::Logs(logs) => logs.run().map(done),
             Self::Stats(stats) => stats.run().map(done),
         };

@@ -11,15 +11,13 @@ use crate::cluster::host;
 use crate::cluster::snapshot::{Lines, Receipt, Spool, check_room};
 use crate::cluster::types::{Position, SnapshotFile, Types};
 use crate::control::{Control, Rejection};
+use crate::ledger::CLUSTER_INSTALLING as INSTALLING;
 use crate::store::{Batch, StoreError};
 use openraft::{LogId, Snapshot};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-
-/// The key with the name of the file that is being installed.
-const INSTALLING: &[u8] = b"raft/installing";
 
 pub(super) struct Snapshots {
     folder: PathBuf,

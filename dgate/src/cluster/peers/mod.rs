@@ -1,28 +1,29 @@
-//! Connections to the other nodes: one HTTP/2 connection to each, which is opened again when it ends.
+//! Messages to the other nodes, and where each member is.
 
+mod connections;
 mod raft;
 
 use super::machine::Machine;
-use super::tls::{Trust, name_of};
-use super::types::{Ballot, Member};
+use super::times::Times;
+use super::tls::Trust;
+use super::types::{Ballot, Member, Members};
 use super::wire::{self, Body, NodeStatus, PREFIX};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use connections::Connections;
 use http::{Request, StatusCode, header};
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use openraft::{Vote, raft::AppendEntriesRequest};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// The header with the id of the cluster.
 pub(super) const CLUSTER: &str = "x-dgate-cluster";
 
-/// The longest time for a connection, with its handshake.
+/// A message waits at least this long for a connection, even if its answer must come sooner.
 const CONNECT: Duration = Duration::from_secs(1);
 
 /// The header with the ids of the node and of the storage for which a message is meant.
@@ -33,6 +34,8 @@ pub(super) const RECIPIENT: &str = "x-dgate-recipient";
 pub(super) struct Recipient {
     address: String,
     identity: String,
+    /// It may belong to another cluster.
+    is_foreign: bool,
 }
 
 impl Recipient {
@@ -41,6 +44,15 @@ impl Recipient {
         Self {
             address: address.to_owned(),
             identity: String::new(),
+            is_foreign: false,
+        }
+    }
+
+    /// Any node at this address, also one of another cluster.
+    pub(super) fn foreign(address: &str) -> Self {
+        Self {
+            is_foreign: true,
+            ..Self::any(address)
         }
     }
 
@@ -49,6 +61,7 @@ impl Recipient {
         Self {
             address: member.address.clone(),
             identity: format!("{id}/{}", member.storage),
+            is_foreign: false,
         }
     }
 }
@@ -81,29 +94,40 @@ pub(super) struct Peers(Arc<Inner>);
 struct Inner {
     trust: ArcSwap<Trust>,
     machine: Machine,
-    open: Mutex<HashMap<String, SendRequest<Body>>>,
-    /// The last entry that each node has acknowledged, and to which leader.
-    acknowledged: Mutex<HashMap<u64, (Ballot, u64)>>,
-    /// The runtime of all connections.
-    runtime: tokio::runtime::Handle,
-    heartbeat: Duration,
+    me: Member,
+    connections: Connections,
+    /// For members that do not answer at their address in the log: that address, and the one at which they do.
+    moved: Mutex<HashMap<String, (String, String)>>,
+    /// The last entry that each storage has acknowledged, and to which leader.
+    acknowledged: Mutex<HashMap<String, (Ballot, u64)>>,
+    times: Times,
 }
 
 impl Peers {
     pub(super) fn new(
         trust: Trust,
+        me: Member,
         machine: Machine,
         runtime: tokio::runtime::Handle,
-        heartbeat: Duration,
+        times: Times,
     ) -> Self {
         Self(Arc::new(Inner {
             trust: ArcSwap::from_pointee(trust),
             machine,
-            open: Mutex::default(),
+            me,
+            connections: Connections::new(runtime, times.answer),
+            moved: Mutex::default(),
             acknowledged: Mutex::default(),
-            runtime,
-            heartbeat,
+            times,
         }))
+    }
+
+    pub(super) fn me(&self) -> &Member {
+        &self.0.me
+    }
+
+    pub(super) fn times(&self) -> Times {
+        self.0.times
     }
 
     pub(super) fn trust(&self) -> Arc<Trust> {
@@ -113,22 +137,65 @@ impl Peers {
     /// Uses other certificates for new connections.
     pub(super) fn set_trust(&self, trust: Trust) {
         self.0.trust.store(Arc::new(trust));
-        self.0.open.lock().clear();
+        self.0.connections.close_all();
     }
 
     /// Uses a new connection for the next message.
-    pub(super) fn disconnect(&self, address: &str) {
-        self.0.open.lock().remove(address);
+    fn disconnect(&self, to: &Recipient) {
+        self.0.connections.close(&self.address_of(to));
     }
 
-    /// Asks a node about itself.
+    /// The address at which a member answers.
+    pub(super) fn locate(&self, id: u64, member: &Member) -> String {
+        self.address_of(&Recipient::member(id, member))
+    }
+
+    fn address_of(&self, to: &Recipient) -> String {
+        let moved = self.0.moved.lock();
+        let found = moved
+            .get(&to.identity)
+            .filter(|(old, _)| *old == to.address);
+        found.map_or(&to.address, |(_, new)| new).clone()
+    }
+
+    /// Sends the messages for a member to this address, until the log has a new one. Returns whether that is a change.
+    pub(super) fn relocate(&self, id: u64, member: &Member, address: &str) -> bool {
+        let to = Recipient::member(id, member);
+        let is_new = self.address_of(&to) != address;
+        self.0
+            .moved
+            .lock()
+            .insert(to.identity, (to.address, address.to_owned()));
+        is_new
+    }
+
+    /// Forgets the nodes that are no longer members.
+    pub(super) fn keep_only(&self, members: &Members) {
+        let is_member = |identity: &String| {
+            let mut all = members
+                .nodes()
+                .map(|(id, node)| Recipient::member(*id, node));
+            all.any(|member| member.identity == *identity)
+        };
+        self.0
+            .moved
+            .lock()
+            .retain(|identity, _| is_member(identity));
+        self.0
+            .acknowledged
+            .lock()
+            .retain(|identity, _| is_member(identity));
+    }
+
+    /// Asks a node about itself, and tells it the address of this one.
     pub(super) async fn status(
         &self,
         to: &Recipient,
         within: Duration,
     ) -> Result<NodeStatus, CallError> {
+        let own = (!to.is_foreign).then_some(&self.0.me.address);
         let frames = self
-            .call_to(to, "status", wire::message(&()), within)
+            .call_to(to, "status", wire::message(&own), within)
             .await?;
         wire::head(&frames).map_err(|error| CallError::Lost(to.address.clone(), error))
     }
@@ -163,11 +230,12 @@ impl Peers {
         body: Body,
         within: Duration,
     ) -> Result<Vec<Bytes>, CallError> {
-        let address = || to.address.clone();
+        let located = self.address_of(to);
+        let address = || located.clone();
         let request = self
             .request(to, name, body)
             .map_err(|error| CallError::Unreachable(address(), error))?;
-        let (status, body) = self.exchange(&to.address, request, within).await?;
+        let (status, body) = self.exchange(&located, request, within).await?;
         if status != StatusCode::OK {
             let text = String::from_utf8_lossy(&body).into_owned();
             return Err(CallError::Rejected(address(), text));
@@ -187,7 +255,10 @@ impl Peers {
         }
         let unreachable = |error| CallError::Unreachable(address.to_owned(), error);
         let lost = |error| CallError::Lost(address.to_owned(), error);
-        let mut connection = self.connection(address).await.map_err(unreachable)?;
+        let connecting = self.0.connections.to(address, self.trust());
+        let connected = timeout(within.max(CONNECT), connecting).await;
+        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let mut connection = connected.map_err(unreachable)?;
         let answered = async {
             let response = connection
                 .send_request(request)
@@ -198,78 +269,26 @@ impl Peers {
                 wire::collect(wire::incoming(response.into_body())).await?,
             ))
         };
-        let answered = match tokio::time::timeout(within, answered).await {
+        let answered = match timeout(within, answered).await {
             Ok(answered) => answered,
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         };
         answered.map_err(|error| {
-            self.disconnect(address);
+            self.0.connections.close(address);
             lost(error)
         })
     }
 
     fn request(&self, to: &Recipient, name: &str, body: Body) -> io::Result<Request<Body>> {
         let mut request = Request::post(format!("http://{}{PREFIX}{name}", to.address))
-            .header(RECIPIENT, &to.identity)
-            .header(CLUSTER, self.0.machine.cluster());
+            .header(RECIPIENT, &to.identity);
+        if !to.is_foreign {
+            request = request.header(CLUSTER, self.0.machine.cluster());
+        }
         if let Trust::Secret(secret) = &*self.trust() {
             request = request.header(header::AUTHORIZATION, &**secret);
         }
         request.body(body).map_err(io::Error::other)
-    }
-
-    async fn connection(&self, address: &str) -> io::Result<SendRequest<Body>> {
-        let known = self.0.open.lock().get(address).cloned();
-        if let Some(known) = known.filter(|known| !known.is_closed()) {
-            return Ok(known);
-        }
-        // The attempt outlives its caller, because a handshake can take longer than a heartbeat may.
-        let (this, address) = (self.clone(), address.to_owned());
-        let connected = self.0.runtime.spawn(async move {
-            let new = tokio::time::timeout(CONNECT, this.connect(&address)).await;
-            let new = new.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-            this.0.open.lock().insert(address, new.clone());
-            Ok::<_, io::Error>(new)
-        });
-        connected.await?
-    }
-
-    async fn connect(&self, address: &str) -> io::Result<SendRequest<Body>> {
-        let mut found: Vec<_> = tokio::net::lookup_host(address).await?.collect();
-        if matches!(*self.trust(), Trust::Secret(_))
-            && !found.iter().all(|at| at.ip().is_loopback())
-        {
-            return Err(io::Error::other(
-                "addresses beyond loopback need cluster.tls",
-            ));
-        }
-        // The name of a seed can have many addresses, and not all of them belong to members yet.
-        found.sort_by_cached_key(|_| super::random_id());
-        let stream = TcpStream::connect(&*found).await?;
-        stream.set_nodelay(true)?;
-        match &*self.trust() {
-            Trust::Secret(_) => Self::handshake(stream).await,
-            Trust::Certificates { client, .. } => {
-                let connector = tokio_rustls::TlsConnector::from(client.clone());
-                Self::handshake(connector.connect(name_of(address)?, stream).await?).await
-            }
-        }
-    }
-
-    async fn handshake<S>(stream: S) -> io::Result<SendRequest<Body>>
-    where
-        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-    {
-        let handshake = http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20)
-            .handshake(TokioIo::new(stream));
-        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        // Ends with the last clone of the sender.
-        tokio::spawn(async move {
-            let _ = connection.await;
-        });
-        Ok(sender)
     }
 
     /// Waits until the log of this node is durable up to an index. openraft must not count an answer before that.
@@ -285,7 +304,7 @@ impl Peers {
         vote: Vote<u64>,
         sent: impl Future<Output = T>,
     ) -> T {
-        let every = self.0.heartbeat;
+        let every = self.0.times.heartbeat;
         let mut sent = std::pin::pin!(sent);
         loop {
             let heartbeat = async {

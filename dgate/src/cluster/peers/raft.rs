@@ -60,7 +60,7 @@ impl Peer {
             .0
             .acknowledged
             .lock()
-            .get(&self.link.id)
+            .get(&self.link.to.identity)
             .copied();
         known
             .filter(|(leader, _)| *leader == vote)
@@ -77,7 +77,7 @@ impl Peer {
                 .0
                 .acknowledged
                 .lock()
-                .insert(self.link.id, (vote, index));
+                .insert(self.link.to.identity.clone(), (vote, index));
         }
     }
 

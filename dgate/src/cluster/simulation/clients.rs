@@ -79,7 +79,7 @@ impl Clients {
         }
     }
 
-    async fn put(&self, id: u64, kind: Kind, spec: Value) -> bool {
+    pub(super) async fn put(&self, id: u64, kind: Kind, spec: Value) -> bool {
         let spec = Spec::stored(kind, &Node::from_json(&spec)).unwrap();
         self.propose(id, spec, Options::default()).await == Outcome::Written
     }

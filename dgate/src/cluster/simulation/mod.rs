@@ -1,4 +1,4 @@
-//! A deterministic simulation of a cluster. The nodes run the real code from `Cluster::start` on. Only the scheduler,
+//! A deterministic simulation of a cluster. The nodes run the real code from `Node::start` on. Only the scheduler,
 //! the clock, the store and the connections are replaced, and one seed decides everything that they do.
 //!
 //! `DGATE_SCHEDULES` sets the number of schedules, and `DGATE_SEED` the seed of the first one:
@@ -12,6 +12,7 @@ mod disk;
 mod history;
 #[cfg(feature = "plugins")]
 mod limits;
+mod membership;
 pub(super) mod network;
 pub(super) mod runtime;
 pub(super) mod scheduler;
@@ -135,6 +136,28 @@ fn writes_resume_within_three_seconds_after_the_leader_crashes() {
                 assert!(gap < Duration::from_secs(3), "seed {seed}: {gap:?}");
                 world.heal();
             }
+        });
+    }
+}
+
+#[test]
+fn a_leader_gives_way_whichever_write_or_sync_fails() {
+    for operations in 0..6 {
+        scheduler::run(operations, async move {
+            let world = World::new(3).await;
+            let clients = Clients::start(world.clone(), None).await;
+            let leader = world::leader().unwrap();
+            *world.disk(leader).fails_after.lock() = Some(operations);
+            let (failed, other) = (network::node(leader).unwrap(), leader % 3 + 1);
+            until("the failure", async || failed.problem().is_some()).await;
+            let name = serde_json::json!({"name": "later"});
+            until("a change", async || {
+                clients.put(other, Kind::Namespace, name.clone()).await
+            })
+            .await;
+            until("not ready", async || failed.why_not_ready().is_some()).await;
+            world.heal();
+            clients.finish().await;
         });
     }
 }

@@ -3,19 +3,24 @@
 use super::scheduler::{self, below, delay};
 use crate::cluster::peers::CallError;
 use crate::cluster::wire::{self, Body};
-use crate::cluster::{Cluster, listen};
+use crate::cluster::{Cluster, Node, listen};
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// The nodes that listen.
-    pub(super) nodes: BTreeMap<u64, Arc<Cluster>>,
+    /// The nodes that listen, by the number of their machine.
+    pub(super) nodes: BTreeMap<u64, Arc<Node>>,
+    /// The IP address of each machine, as a number. No socket is opened.
+    pub(super) ips: BTreeMap<u64, u64>,
+    /// DNS lists only the nodes that run.
+    pub(super) hides_stopped: bool,
     /// No message gets from the first node to the second.
     pub(super) cut: BTreeSet<(u64, u64)>,
     /// This percentage of messages is lost, and as many are up to three seconds late.
@@ -31,12 +36,32 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
 }
 
 pub(super) fn node(id: u64) -> Option<Arc<Cluster>> {
-    with(|network| network.nodes.get(&id).cloned())
+    with(|network| network.nodes.get(&id).map(|node| node.cluster()))
 }
 
-/// The port is the id. No socket is opened.
+/// A name with the addresses of all machines.
+pub(super) const ALL: &str = "dgate.test:9090";
+
+pub(super) fn ip(id: u64) -> u64 {
+    with(|network| network.ips[&id])
+}
+
 pub(super) fn address(id: u64) -> String {
-    format!("127.0.0.1:{id}")
+    format!("127.0.{}.{}:9090", ip(id) / 100, ip(id) % 100)
+}
+
+pub(in crate::cluster) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    if name != ALL {
+        return Ok(vec![name.parse().unwrap()]);
+    }
+    let listed: Vec<u64> = with(|network| match network.hides_stopped {
+        true => network.nodes.keys().copied().collect(),
+        false => network.ips.keys().copied().collect(),
+    });
+    Ok(listed
+        .into_iter()
+        .map(|id| address(id).parse().unwrap())
+        .collect())
 }
 
 /// A lost message ends its connection after a while.
@@ -55,11 +80,15 @@ pub(in crate::cluster) async fn exchange(
     request: Request<Body>,
     within: Duration,
 ) -> Result<(StatusCode, Bytes), CallError> {
-    let to: u64 = address.rsplit_once(':').unwrap().1.parse().unwrap();
+    let machines: Vec<u64> = with(|network| network.ips.keys().copied().collect());
+    let to = machines
+        .into_iter()
+        .find(|id| self::address(*id) == address);
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
     let (head, body) = request.into_parts();
     let body = wire::collect(body).await.map_err(lost)?;
-    let Some(answer) = deliver(to, Request::from_parts(head, wire::whole(body))) else {
+    let Some(answer) = to.and_then(|to| deliver(to, Request::from_parts(head, wire::whole(body))))
+    else {
         delay(5).await;
         return Err(CallError::Unreachable(
             address.to_owned(),

@@ -3,9 +3,10 @@
 use super::disk::Disk;
 use super::network::{self, Network};
 use super::scheduler::{self, below, delay};
+use crate::cluster::node::Setup;
 use crate::cluster::tls::Trust;
-use crate::cluster::types::{Head, Place, Position};
-use crate::cluster::{Change, Cluster, log};
+use crate::cluster::types::{Head, Member, Place, Position};
+use crate::cluster::{Change, Cluster, Node, log};
 use crate::control::{Codec, Control, Ledger};
 use crate::snapshot::{Compiler, Globals};
 use crate::store::Store;
@@ -19,8 +20,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
+/// How the configuration files bring the nodes together.
+#[derive(Clone, Copy, PartialEq)]
+enum Files {
+    FirstBootstraps,
+    AllBootstrap,
+    /// One file with `expect: 3`. The ids of nodes differ from the numbers of their machines.
+    Shared,
+}
+
 pub(super) struct World {
     size: u64,
+    files: Files,
     disks: RefCell<BTreeMap<u64, Arc<Disk>>>,
     /// The nodes that run or are starting.
     started: RefCell<BTreeSet<u64>>,
@@ -31,8 +42,12 @@ pub(super) struct World {
 }
 
 /// Waits for up to a minute of simulated time.
-pub(super) async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
-    let deadline = scheduler::now() + Duration::from_secs(60);
+pub(super) async fn until(what: &str, done: impl AsyncFnMut() -> bool) {
+    within(60, what, done).await;
+}
+
+pub(super) async fn within(seconds: u64, what: &str, mut done: impl AsyncFnMut() -> bool) {
+    let deadline = scheduler::now() + Duration::from_secs(seconds);
     while !done().await {
         assert!(
             scheduler::now() < deadline,
@@ -44,14 +59,19 @@ pub(super) async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
 }
 
 pub(super) fn nodes() -> Vec<Arc<Cluster>> {
-    network::with(|network| network.nodes.values().cloned().collect())
+    network::with(|network| network.nodes.values().map(|node| node.cluster()).collect())
+}
+
+/// The number of the machine of a node.
+pub(super) fn machine_of(member: &Member) -> u64 {
+    member.host["dgate-".len()..].parse().unwrap()
 }
 
 pub(super) fn leader() -> Option<u64> {
     let leaders = nodes().into_iter().filter(|node| node.leads());
     leaders
         .max_by_key(|node| node.raft.metrics().borrow().current_term)
-        .map(|node| node.id)
+        .map(|node| machine_of(&node.me))
 }
 
 fn describe() -> String {
@@ -59,22 +79,39 @@ fn describe() -> String {
         format!(
             "{} {:?}",
             node.raft.metrics().borrow().clone(),
-            node.problem()
+            node.why_not_ready().or(node.problem())
         )
     };
     nodes().into_iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 impl World {
-    /// Starts the nodes, and waits until all have a vote.
-    pub(super) async fn new(size: u64) -> Rc<Self> {
-        let world = Self {
+    fn unstarted(size: u64, files: Files) -> Rc<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        // The ids of storages, and with them those of nodes, follow from the seed.
+        fastrand::seed(below(u64::MAX));
+        network::with(|network| network.ips = (1..=size).map(|id| (id, id)).collect());
+        Rc::new(Self {
             size,
+            files,
             disks: RefCell::default(),
             started: RefCell::default(),
             votes: RefCell::default(),
-            folder: tempfile::tempdir().unwrap(),
-        };
+            folder,
+        })
+    }
+
+    pub(super) fn sharing_a_file(size: u64) -> Rc<Self> {
+        Self::unstarted(size, Files::Shared)
+    }
+
+    pub(super) fn all_bootstrapping(size: u64) -> Rc<Self> {
+        Self::unstarted(size, Files::AllBootstrap)
+    }
+
+    /// Starts the nodes, and waits until all have a vote.
+    pub(super) async fn new(size: u64) -> Rc<Self> {
+        let world = Self::unstarted(size, Files::FirstBootstraps);
         world.start(1);
         until("the first node", async || leader().is_some()).await;
         world.heal();
@@ -88,7 +125,7 @@ impl World {
                 .all(|id| network::node(id).is_some_and(is_complete))
         })
         .await;
-        Rc::new(world)
+        world
     }
 
     pub(super) fn ids(&self) -> RangeInclusive<u64> {
@@ -103,12 +140,18 @@ impl World {
         self.disks.borrow_mut().entry(id).or_default().clone()
     }
 
-    fn start(&self, id: u64) {
+    pub(super) fn start(&self, id: u64) {
         if !self.started.borrow_mut().insert(id) {
             return;
         }
-        let seeds = Vec::from_iter((id > 1).then(|| network::address(1)));
-        let config = json!({"listen": network::address(id), "bootstrap": id == 1, "seeds": seeds, "snapshot_after": 10});
+        let mut config = match self.files {
+            Files::FirstBootstraps if id == 1 => json!({"bootstrap": true}),
+            Files::FirstBootstraps => json!({"seeds": [network::address(1)]}),
+            Files::AllBootstrap => json!({"bootstrap": true, "seeds": [network::ALL]}),
+            Files::Shared => json!({"expect": 3, "seeds": [network::ALL]}),
+        };
+        config["listen"] = network::address(id).into();
+        config["snapshot_after"] = 10.into();
         let config = serde_json::from_value(config).unwrap();
         let folder = self.folder.path().join(id.to_string());
         std::fs::create_dir_all(&folder).unwrap();
@@ -118,9 +161,25 @@ impl World {
         let control = Arc::new(Control::open(compiler, Arc::new(ledger)).unwrap());
         scheduler::spawn(id, async move {
             let trust = Trust::Secret("secret".into());
-            match Cluster::start(id, config, trust, &folder, control, below(8)).await {
+            let (host, kept) = (format!("dgate-{id}"), below(8));
+            match Node::start(
+                Setup {
+                    id,
+                    config,
+                    host,
+                    folder,
+                    control,
+                    kept,
+                },
+                trust,
+            )
+            .await
+            {
                 Ok(node) => {
+                    node.cluster().file_is_done();
+                    node.after_restart(move || network::node(id).unwrap().file_is_done());
                     let vote = node
+                        .cluster()
                         .raft
                         .with_raft_state(|state| *state.vote_ref().leader_id())
                         .await;
@@ -141,7 +200,7 @@ impl World {
     pub(super) fn crash(&self, id: u64) {
         let disk = self.disk(id);
         if let Some(node) = network::with(|network| network.nodes.remove(&id)) {
-            let metrics = node.raft.metrics().borrow().clone();
+            let metrics = node.cluster().raft.metrics().borrow().clone();
             let state = metrics.running_state;
             assert!(
                 state.is_ok() || disk.fails_after.lock().is_some(),
@@ -154,6 +213,13 @@ impl World {
         scheduler::kill(id);
         self.started.borrow_mut().remove(&id);
         self.disks.borrow_mut().insert(id, Arc::new(disk.crash()));
+    }
+
+    pub(super) fn lose_volume(&self, id: u64) {
+        self.crash(id);
+        self.disks.borrow_mut().remove(&id);
+        self.votes.borrow_mut().remove(&id);
+        let _ = std::fs::remove_dir_all(self.folder.path().join(id.to_string()));
     }
 
     /// Ends all faults.
@@ -242,6 +308,10 @@ impl World {
 
     /// Checks that an applied entry would survive a power failure of all nodes at this moment.
     pub(super) fn assert_durable(&self, position: &Position) {
+        // A volume with the entry may be lost by now.
+        if self.files == Files::Shared {
+            return;
+        }
         let place = position.applied.unwrap();
         let has_majority = |voters: &BTreeSet<u64>| {
             2 * voters.iter().filter(|id| self.keeps(**id, place)).count() > voters.len()

@@ -31,6 +31,7 @@ impl Ledger {
         position: Vec<u8>,
     ) -> Result<Arc<State>, LedgerError> {
         let mut inner = self.inner.lock();
+        self.settle(&mut inner)?;
         let mut reader = Reader::default();
         let mut lines = lines.map(|text| reader.read(&text.map_err(unreadable)?));
         let Some(Line::State {

@@ -86,7 +86,7 @@ impl Link {
 
     /// The timeout of a small message.
     fn patience(&self) -> Duration {
-        PATIENCE.max(10 * self.peers.0.heartbeat)
+        PATIENCE.max(10 * self.peers.times().heartbeat)
     }
 
     /// Notes that the node has the log up to `reached`. A node that only answers heartbeats holds nothing.
@@ -123,7 +123,7 @@ impl Link {
             biased;
             answer = self.peers.send(&self.to, name, body.boxed_unsync(), UNLIMITED) => answer,
             () = stalled => {
-                self.peers.disconnect(&self.to.address);
+                self.peers.disconnect(&self.to);
                 Err(CallError::Lost(self.to.address.clone(), io::ErrorKind::TimedOut.into()))
             }
         }

@@ -1,0 +1,131 @@
+//! The addresses of this node and of its seeds.
+
+use crate::config::ClusterConfig;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+/// The longest time for a name. The resolver of the system usually gives up earlier.
+const LOOKUP: Duration = Duration::from_secs(30);
+
+/// Addresses that are reserved for examples, so the default route leads there. Nothing is sent to them.
+const FAR_AWAY: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
+
+/// The name of this machine or container.
+pub(super) fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
+/// All addresses of `host:port`.
+pub(super) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    #[cfg(test)]
+    if super::simulation::scheduler::is_running() {
+        return super::simulation::network::resolve(address);
+    }
+    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host(address)).await?;
+    let mut found: Vec<_> = found?.collect();
+    found.sort_unstable();
+    found.dedup();
+    Ok(found)
+}
+
+/// The addresses of a seed. Nodes that listen on one IP version cannot answer on the other one, even if DNS lists both.
+pub(super) async fn of_seed(config: &ClusterConfig, seed: &str) -> io::Result<Vec<SocketAddr>> {
+    let (mut found, listen) = (resolve(seed).await?, config.listen.get());
+    if found.iter().any(|address| accepts(listen, address.ip())) {
+        found.retain(|address| accepts(listen, address.ip()));
+    }
+    Ok(found)
+}
+
+/// Whether a listener has the IP version of an address.
+fn accepts(listen: SocketAddr, ip: IpAddr) -> bool {
+    listen.is_ipv4() == ip.is_ipv4() || listen.ip() == Ipv6Addr::UNSPECIFIED
+}
+
+/// Whether an address leads to the listener of this node.
+pub(super) fn is_own(listen: SocketAddr, address: SocketAddr) -> bool {
+    let is_local = || address.ip().is_loopback() || source_for(address.ip()) == Some(address.ip());
+    address == listen
+        || listen.ip().is_unspecified()
+            && address.port() == listen.port()
+            && accepts(listen, address.ip())
+            && is_local()
+}
+
+/// The address of the interface that leads to `target`. Connecting a UDP socket sends nothing.
+fn source_for(target: IpAddr) -> Option<IpAddr> {
+    let any = match target {
+        IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((target, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// The address for the other nodes. For a listener on all interfaces, it is that of the interface that leads to the
+/// seeds. While DNS does not know the seeds, it is that of the host name, or of the default route.
+pub(super) async fn advertised(config: &ClusterConfig) -> io::Result<String> {
+    let listen = config.listen.get();
+    if config.advertise.is_some() || !listen.ip().is_unspecified() {
+        return Ok(config.address());
+    }
+    let ips = async |name: &str| {
+        let found = resolve(name).await.into_iter().flatten();
+        let ips = found.map(|address| address.ip());
+        ips.filter(|ip| accepts(listen, *ip)).collect::<Vec<_>>()
+    };
+    let remote = |ips: &[IpAddr]| {
+        let sources = ips.iter().filter_map(|ip| source_for(*ip));
+        sources.min_by_key(IpAddr::is_loopback)
+    };
+    let mut seeds = Vec::new();
+    for seed in &config.seeds {
+        seeds.extend(ips(seed).await);
+    }
+    let mut found = remote(&seeds);
+    // Debian gives the own host name a loopback address, which other machines cannot reach.
+    let host = host_name();
+    let is_own_name = |seed: &String| seed.split([':', '.']).next() == host.split('.').next();
+    if found.is_none_or(|ip| ip.is_loopback() && config.seeds.iter().any(is_own_name)) {
+        let mut targets = ips(&format!("{host}:{}", listen.port())).await;
+        targets.extend(FAR_AWAY.into_iter().filter(|ip| accepts(listen, *ip)));
+        found = remote(&targets).or(found);
+    }
+    let ip = found.ok_or_else(|| {
+        io::Error::other("no network interface leads to the seeds: set cluster.advertise")
+    })?;
+    Ok(SocketAddr::new(ip, listen.port()).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_recognizes_its_own_addresses() {
+        for (listen, address, own) in [
+            ("127.0.0.1:9090", "127.0.0.1:9090", true),
+            ("127.0.0.1:9090", "127.0.0.2:9090", false),
+            ("0.0.0.0:9090", "127.0.0.2:9090", true),
+            ("0.0.0.0:9090", "127.0.0.1:9091", false),
+            ("0.0.0.0:9090", "[::1]:9090", false),
+            ("[::]:9090", "127.0.0.1:9090", true),
+        ] {
+            let found = is_own(listen.parse().unwrap(), address.parse().unwrap());
+            assert_eq!(found, own, "{address} for {listen}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_listener_on_all_interfaces_advertises_the_one_that_leads_to_the_seeds() {
+        let config = serde_json::json!({"listen": "0.0.0.0:9090", "seeds": ["127.0.0.1:9091"]});
+        let config = serde_json::from_value(config).unwrap();
+        assert_eq!(advertised(&config).await.unwrap(), "127.0.0.1:9090");
+    }
+}

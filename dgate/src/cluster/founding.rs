@@ -1,0 +1,235 @@
+//! How nodes with `expect` form a cluster, whatever the order of their starts.
+//!
+//! 1. Each node looks for the others. It waits until at least `expect` nodes answer, every seed answers, and none has data.
+//! 2. The first of these nodes proposes them as the founding set, and each stores its agreement.
+//! 3. The founder installs an empty state whose voters are the first `expect` nodes, and asks for their votes.
+//!
+//! The cluster has all its voters from its first entry on, so it accepts no write before a majority of them has the state.
+
+use super::discovery::{Answer, Contact};
+use super::peers::Recipient;
+use super::types::{Member, Members, Origin, Place, Position, Roster};
+use super::{Cluster, host, snapshot, voters, wire};
+use crate::store::Batch;
+use bytes::BytesMut;
+use futures_util::future::join_all;
+use openraft::Vote;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Under this key, the storage has the proposal to which this node has agreed.
+const AGREED: &[u8] = b"raft/founding";
+
+/// How long an agreement holds if its founder has disappeared.
+const BINDING: Duration = Duration::from_secs(60);
+
+/// The nodes that form a cluster. The first one is the founder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Proposal {
+    nodes: Vec<(u64, Member)>,
+}
+
+impl Proposal {
+    /// Whether the founder of an earlier proposal can no longer use it, if this one succeeds: that founder must agree
+    /// too, or another storage answers in its place.
+    fn replaces(&self, earlier: &Self) -> bool {
+        earlier.nodes.first().is_none_or(|(_, founder)| {
+            let is_there = |(_, node): &(u64, Member)| {
+                node.storage == founder.storage || node.address == founder.address
+            };
+            self.nodes.iter().any(is_there)
+        })
+    }
+}
+
+/// What this node knows before the cluster exists.
+pub(super) struct Founding {
+    /// The nodes of the last search, or why they cannot form a cluster.
+    found: Result<Proposal, String>,
+    agreed: Option<(Proposal, Instant)>,
+}
+
+impl Founding {
+    pub(super) fn load(store: &dyn crate::store::Store) -> io::Result<Self> {
+        let stored = store.get(AGREED).map_err(io::Error::other)?;
+        let agreed = stored
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose()?;
+        Ok(Self {
+            found: Err("it is still looking for the other nodes".to_owned()),
+            agreed: agreed.map(|proposal| (proposal, Instant::now())),
+        })
+    }
+}
+
+impl Cluster {
+    /// Notes that this node has found a cluster to join, so that it agrees to no other one.
+    pub(super) async fn stop_founding(&self) {
+        self.founding.lock().await.found = Err("it joins an existing cluster".to_owned());
+    }
+
+    /// Takes the next step towards a cluster, given that no contact has data.
+    ///
+    /// # Errors
+    /// What this node waits for.
+    pub(super) async fn found(&self, expect: u64, contacts: &[Contact]) -> Result<(), String> {
+        let found = self.founders(expect, contacts);
+        self.founding.lock().await.found = found.clone();
+        let proposal = found?;
+        let (first, others) = proposal
+            .nodes
+            .split_first()
+            .expect("this node is among them");
+        if first.0 != self.id {
+            return Err(format!("{} creates it", first.1.address));
+        }
+        self.agree(proposal.clone()).await?;
+        let asked: Vec<_> = others
+            .iter()
+            .map(|(id, node)| self.ask_to_agree(*id, node, &proposal))
+            .collect();
+        join_all(asked)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        let founding = self.founding.lock().await;
+        let holds = founding
+            .agreed
+            .as_ref()
+            .is_some_and(|(agreed, _)| *agreed == proposal);
+        if !holds || self.machine.has_state() {
+            return Err("another node creates it".to_owned());
+        }
+        let voters = proposal.nodes.into_iter().take(expect as usize).collect();
+        self.create(voters).await.map_err(|error| error.to_string())
+    }
+
+    fn founders(&self, expect: u64, contacts: &[Contact]) -> Result<Proposal, String> {
+        let mut nodes = BTreeMap::from([(self.id, self.me.clone())]);
+        for Contact {
+            address,
+            is_seed,
+            answer,
+        } in contacts
+        {
+            match answer {
+                Answer::Node(status) if status.expect == Some(expect) => {
+                    nodes.insert(status.id, status.member.clone());
+                }
+                Answer::Silent(error) if *is_seed => {
+                    return Err(format!("every seed must answer, and {error}"));
+                }
+                _ if *is_seed => {
+                    return Err(format!(
+                        "{address} does not have `expect: {expect}`: give all nodes the same value"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        let mut nodes: Vec<_> = nodes.into_iter().collect();
+        nodes.sort_by(|(_, a), (_, b)| voters::order(a).cmp(&voters::order(b)));
+        for (at, (_, node)) in nodes.iter().enumerate() {
+            if nodes[..at]
+                .iter()
+                .any(|(_, other)| other.address == node.address)
+            {
+                return Err(format!(
+                    "several nodes advertise {}: remove cluster.advertise, or give each node its own",
+                    node.address
+                ));
+            }
+        }
+        match nodes.len() as u64 >= expect {
+            true => Ok(Proposal { nodes }),
+            false => Err(format!("{} of {expect} expected nodes answer", nodes.len())),
+        }
+    }
+
+    async fn ask_to_agree(
+        &self,
+        id: u64,
+        node: &Member,
+        proposal: &Proposal,
+    ) -> Result<(), String> {
+        let (to, message) = (Recipient::member(id, node), wire::message(proposal));
+        let answer = self
+            .peers
+            .call_to(&to, "found", message, self.times.answer)
+            .await;
+        let frames = answer.map_err(|error| error.to_string())?;
+        let agreed: Result<(), String> = wire::head(&frames).map_err(|error| error.to_string())?;
+        agreed.map_err(|reason| format!("{} does not agree yet: {reason}", node.address))
+    }
+
+    /// Agrees to a proposal that contains all nodes that this one has found.
+    pub(super) async fn agree(&self, proposal: Proposal) -> Result<(), String> {
+        let mut founding = self.founding.lock().await;
+        if self.machine.has_state() {
+            return Err("it belongs to a cluster".to_owned());
+        }
+        let found = founding.found.as_ref().map_err(Clone::clone)?;
+        if !found.nodes.iter().all(|node| proposal.nodes.contains(node)) {
+            return Err("it has found other nodes".to_owned());
+        }
+        match &founding.agreed {
+            Some((agreed, _)) if *agreed == proposal => {}
+            Some((agreed, since)) if !proposal.replaces(agreed) && since.elapsed() < BINDING => {
+                return Err(
+                    "it has agreed with a node that no longer answers, which holds for a minute"
+                        .to_owned(),
+                );
+            }
+            _ => {
+                let mut batch = Batch::new();
+                batch.put(
+                    AGREED,
+                    serde_json::to_vec(&proposal).map_err(|e| e.to_string())?,
+                );
+                let store = self.control.ledger().storage().0.clone();
+                // If the caller gives up, the disk may have the new agreement. The founder does not count on it then.
+                let stored = host::blocking(move || store.write(batch).and_then(|()| store.sync()));
+                stored
+                    .await
+                    .map_err(|e| e.to_string())?
+                    .map_err(|e| e.to_string())?;
+            }
+        }
+        founding.agreed = Some((proposal, Instant::now()));
+        Ok(())
+    }
+
+    /// Installs the first state like a snapshot from a leader. The other voters get it from this node.
+    async fn create(&self, voters: BTreeMap<u64, Member>) -> io::Result<()> {
+        let place = Some(Place::FIRST);
+        let members = Members::new(vec![voters.keys().copied().collect()], voters);
+        let position = Position {
+            cluster: super::random_id(),
+            applied: place,
+            roster: Roster::new(place, &members),
+            origin: Origin::now(true),
+            ..Position::default()
+        };
+        // No node has the id 0, and this one may have voted for a founder that has lost its storage.
+        let term = self.raft.metrics().borrow().current_term + 1;
+        let head = wire::SnapshotHead {
+            vote: Vote::new_committed(term, 0).into(),
+        };
+        let mut message = BytesMut::from(wire::message(&head));
+        wire::frame(&mut message, &position.to_bytes());
+        let ledger = self.control.ledger().clone();
+        for line in host::blocking(move || snapshot::lines_of(&ledger)).await?? {
+            wire::frame(&mut message, line.as_bytes());
+        }
+        wire::frame(&mut message, b"");
+        snapshot::receive(self, wire::whole(message.freeze())).await?;
+        tracing::info!(
+            voters = members.voter_ids().count(),
+            "this node has created the cluster"
+        );
+        self.raft.trigger().elect().await.map_err(io::Error::other)
+    }
+}

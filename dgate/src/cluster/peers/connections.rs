@@ -1,0 +1,140 @@
+//! One HTTP/2 connection to each address, which is opened again when it ends.
+
+use crate::cluster::address;
+use crate::cluster::tls::{Trust, name_of};
+use crate::cluster::wire::Body;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+/// A connection, or the attempt to open it. All messages to an address wait for the same attempt.
+type Attempt = Shared<BoxFuture<'static, Result<SendRequest<Body>, Arc<io::Error>>>>;
+
+pub(super) struct Connections {
+    open: Mutex<HashMap<String, Attempt>>,
+    /// The runtime of all connections.
+    runtime: Handle,
+    /// The longest time for a connection with its handshake, without the time for DNS.
+    within: Duration,
+}
+
+fn is_usable(attempt: &Attempt) -> bool {
+    attempt
+        .peek()
+        .is_none_or(|result| result.as_ref().is_ok_and(|open| !open.is_closed()))
+}
+
+impl Connections {
+    pub(super) fn new(runtime: Handle, within: Duration) -> Self {
+        Self {
+            open: Mutex::default(),
+            runtime,
+            within,
+        }
+    }
+
+    /// Uses new connections for the next messages.
+    pub(super) fn close_all(&self) {
+        self.open.lock().clear();
+    }
+
+    /// Uses a new connection for the next message to an address.
+    pub(super) fn close(&self, address: &str) {
+        let mut open = self.open.lock();
+        if open.get(address).is_some_and(|open| open.peek().is_some()) {
+            open.remove(address);
+        }
+    }
+
+    /// The attempt outlives its caller, because DNS and a handshake can take longer than a heartbeat may.
+    pub(super) async fn to(
+        &self,
+        address: &str,
+        trust: Arc<Trust>,
+    ) -> io::Result<SendRequest<Body>> {
+        let attempt = {
+            let mut open = self.open.lock();
+            match open.get(address).filter(|known| is_usable(known)) {
+                Some(known) => known.clone(),
+                None => {
+                    open.retain(|_, known| is_usable(known));
+                    let new = connect(address.to_owned(), trust, self.within);
+                    let new = self.runtime.spawn(new);
+                    let new =
+                        async { new.await? }.map(|result: io::Result<_>| result.map_err(Arc::new));
+                    let new = new.boxed().shared();
+                    self.runtime.spawn(new.clone());
+                    open.insert(address.to_owned(), new.clone());
+                    new
+                }
+            }
+        };
+        attempt
+            .await
+            .map_err(|error| io::Error::new(error.kind(), error.to_string()))
+    }
+}
+
+async fn connect(
+    address: String,
+    trust: Arc<Trust>,
+    within: Duration,
+) -> io::Result<SendRequest<Body>> {
+    let found = address::resolve(&address).await?;
+    if matches!(*trust, Trust::Secret(_)) && !found.iter().all(|at| at.ip().is_loopback()) {
+        return Err(io::Error::other(
+            "addresses beyond loopback need cluster.tls",
+        ));
+    }
+    let mut result = Err(io::Error::other("the name has no address"));
+    for at in found {
+        let opened = timeout(within, open(at, &address, &trust)).await;
+        result = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        // A rejected certificate says more than a refused connection at the next address.
+        if !result
+            .as_ref()
+            .is_err_and(|error| error.kind() != io::ErrorKind::InvalidData)
+        {
+            break;
+        }
+    }
+    result
+}
+
+async fn open(at: SocketAddr, address: &str, trust: &Trust) -> io::Result<SendRequest<Body>> {
+    let stream = TcpStream::connect(at).await?;
+    stream.set_nodelay(true)?;
+    match trust {
+        Trust::Secret(_) => handshake(stream).await,
+        Trust::Certificates { client, .. } => {
+            let connector = tokio_rustls::TlsConnector::from(client.clone());
+            handshake(connector.connect(name_of(address)?, stream).await?).await
+        }
+    }
+}
+
+async fn handshake<S>(stream: S) -> io::Result<SendRequest<Body>>
+where
+    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+{
+    let handshake = http2::Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(16 << 20)
+        .handshake(TokioIo::new(stream));
+    let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+    // Ends with the last clone of the sender.
+    tokio::spawn(async move {
+        let _ = connection.await;
+    });
+    Ok(sender)
+}

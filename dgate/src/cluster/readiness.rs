@@ -1,0 +1,102 @@
+//! Whether this node should get traffic. Ready means current, as far as anybody can tell:
+//!
+//! - A new node is ready when it has caught up with a leader, and has applied its configuration file.
+//! - A restarted node is ready when it has caught up, or has found no leader. Without a majority, nothing changes.
+//! - A node that will get no further changes is not ready.
+
+use super::{Cluster, host, start};
+use crate::store::Batch;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+/// The steps of this node since its start.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// It has never been ready with this storage.
+    pub(super) is_new: AtomicBool,
+    /// It has asked the members and the seeds once.
+    pub(super) has_looked: AtomicBool,
+    file_is_done: AtomicBool,
+    is_current: AtomicBool,
+}
+
+impl Cluster {
+    /// Notes that the resources of the configuration file are applied, or rejected.
+    pub(crate) fn file_is_done(&self) {
+        self.progress.file_is_done.store(true, Relaxed);
+    }
+
+    /// Whether this node has the state of the cluster, however old.
+    pub(crate) fn has_state(&self) -> bool {
+        self.machine.has_state()
+    }
+
+    /// Whether a route that this node does not know may exist nevertheless. Takes no lock.
+    pub(crate) fn lacks_routes(&self) -> bool {
+        self.progress.is_new.load(Relaxed)
+            || self.control.stale().is_some_and(|stale| stale.serving == 0)
+    }
+
+    /// Why this node should get no traffic.
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        let waits = if !self.machine.has_state() {
+            match &*self.waiting.lock() {
+                Some(reason) => format!("waiting for the cluster to form: {reason}"),
+                None => "waiting for the state of the cluster".to_owned(),
+            }
+        } else if self.is_cut_off() || !self.progress.is_current.load(Relaxed) {
+            "catching up with the cluster".to_owned()
+        } else if self.lacks_routes() {
+            "this node cannot compile the configuration of the cluster".to_owned()
+        } else {
+            return None;
+        };
+        Some(self.problem().unwrap_or(waits))
+    }
+
+    /// Whether the cluster goes on without this node.
+    fn is_cut_off(&self) -> bool {
+        let has_newer = || {
+            let (own, seen) = (self.control.committed().revision(), self.seen.lock());
+            let mut others = seen.values().filter_map(|seen| seen.status.as_ref());
+            others.any(|status| status.applied_revision > own)
+        };
+        self.is_removed() || self.rival.lock().is_some() || self.failure().is_some() && has_newer()
+    }
+
+    /// Catches up after the start, and again if this node was dropped and has joined again.
+    pub(super) async fn become_current(self: Arc<Self>) {
+        let progress = &self.progress;
+        loop {
+            let is_current = !self.is_removed()
+                && (progress.is_current.load(Relaxed) || self.has_arrived().await);
+            if is_current && progress.is_new.load(Relaxed) {
+                let (store, mut batch) = (self.control.ledger().storage().0.clone(), Batch::new());
+                batch.delete(start::NEW);
+                // If this fails, the node needs a leader after its next start too.
+                let _ =
+                    host::blocking(move || store.write(batch).and_then(|()| store.sync())).await;
+                progress.is_new.store(false, Relaxed);
+            }
+            progress.is_current.store(is_current, Relaxed);
+            let settled = is_current || self.is_removed();
+            tokio::time::sleep(Duration::from_millis(if settled { 1000 } else { 50 })).await;
+        }
+    }
+
+    async fn has_arrived(&self) -> bool {
+        let progress = &self.progress;
+        if !self.machine.has_state() || !progress.has_looked.load(Relaxed) {
+            return false;
+        }
+        if progress.is_new.load(Relaxed) {
+            return progress.file_is_done.load(Relaxed)
+                && self.catch_up().await.is_ok()
+                && self
+                    .machine
+                    .read(|at| at.roster.contains(self.id, &self.me.storage));
+        }
+        self.leads() || !self.has_leader() || self.catch_up().await.is_ok()
+    }
+}

@@ -1,0 +1,183 @@
+//! Makes the storage of a stopped node a cluster of one, after the majority is lost for good.
+//!
+//! The log gets one more entry, in which this node is the only member. At its next start, the node elects itself and
+//! commits its whole log, because it cannot know which of the last entries were acknowledged. The cluster gets a new id,
+//! so that the storages of the former members cannot mix with it.
+
+use super::discovery::{Answer, ask_around};
+use super::log::LogStore;
+use super::machine::Machine;
+use super::peers::Peers;
+use super::times::Times;
+use super::tls::Trust;
+use super::types::{LogEntry, Member, Members, Place};
+use super::{address, random_id, start, types};
+use crate::config::ClusterConfig;
+use crate::control::{Control, Ledger};
+use crate::snapshot::{Compiler, Globals};
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use openraft::{EntryPayload, Vote};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A recovery that has not changed anything yet.
+pub(crate) struct Recovery {
+    pub(crate) id: u64,
+    pub(crate) revision: u64,
+    /// The number of entries in the log that this node has not applied.
+    pub(crate) pending: u64,
+    pub(crate) others: Vec<Former>,
+    me: Member,
+    last: Place,
+    machine: Machine,
+    log: LogStore,
+}
+
+/// Another member of the cluster.
+pub(crate) struct Former {
+    pub(crate) id: u64,
+    pub(crate) address: String,
+    pub(crate) condition: Condition,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Silent,
+    /// It runs, and has no changes that this node lacks.
+    Runs,
+    /// It runs, and has applied more than this node has in its log.
+    Ahead,
+    /// It leads a majority, so the cluster works.
+    Leads,
+    /// It was recovered already.
+    Recovered,
+}
+
+impl Recovery {
+    /// Reads the storage in `folder`, and asks the other members. `base` is the directory of the configuration file.
+    pub(crate) async fn prepare(
+        config: &ClusterConfig,
+        base: &Path,
+        folder: &Path,
+        ledger: Arc<Ledger>,
+    ) -> io::Result<Self> {
+        let compiler = Compiler::new(Arc::default(), Globals::default());
+        let machine = Machine::new(
+            Arc::new(Control::unserved(compiler, ledger.clone())),
+            folder,
+        )?;
+        let position = machine.position();
+        let (Some((id, storage)), Some(applied)) = (start::identity(&ledger)?, position.applied)
+        else {
+            return Err(io::Error::other("this storage has no state of a cluster"));
+        };
+        let me = Member {
+            address: address::advertised(config).await?,
+            storage,
+            commands: types::kinds(),
+            host: address::host_name(),
+        };
+        let mut log = LogStore::new(id, ledger.clone(), machine.clone());
+        let state = log.get_log_state().await.map_err(io::Error::other)?;
+        let last = state
+            .last_log_id
+            .map(Place::from)
+            .filter(|last| last.index > applied.index);
+        let last = last.unwrap_or(applied);
+
+        let members = position.roster.membership();
+        let others: Vec<_> = members.nodes().filter(|(other, _)| **other != id).collect();
+        let (trust, runtime) = (
+            Trust::read(config, base)?,
+            tokio::runtime::Handle::current(),
+        );
+        let peers = Peers::new(
+            trust,
+            me.clone(),
+            machine.clone(),
+            runtime,
+            Times::of(config),
+        );
+        let addresses = others
+            .iter()
+            .map(|(_, node)| node.address.clone())
+            .collect();
+        let mut others: BTreeMap<_, _> = others
+            .into_iter()
+            .map(|(id, node)| (*id, (node.address.clone(), Condition::Silent)))
+            .collect();
+        for contact in ask_around(config, &peers, addresses).await {
+            let (status, condition) = match &contact.answer {
+                Answer::Node(status) if !status.has_state() => continue,
+                Answer::Node(status) if status.role == "leader" && !status.no_majority => {
+                    (status, Condition::Leads)
+                }
+                Answer::Node(status) if status.applied > last.index => (status, Condition::Ahead),
+                Answer::Node(status) => (status, Condition::Runs),
+                Answer::Foreign(status) if status.origin.replaces.contains(&position.cluster) => {
+                    (status, Condition::Recovered)
+                }
+                _ => continue,
+            };
+            others.insert(status.id, (contact.address, condition));
+        }
+        let former = |(id, (address, condition))| Former {
+            id,
+            address,
+            condition,
+        };
+        Ok(Self {
+            id,
+            revision: ledger.published().revision(),
+            pending: last.index - applied.index,
+            others: others.into_iter().map(former).collect(),
+            me,
+            last,
+            machine,
+            log,
+        })
+    }
+
+    /// Changes the storage. If this is interrupted, the node has no majority as before, and it can be repeated.
+    pub(crate) async fn finish(mut self) -> io::Result<()> {
+        self.machine.edit(|position| {
+            let former = std::mem::replace(&mut position.cluster, random_id());
+            position.origin.replaces.push(former);
+            position.origin.unwritten = false;
+            position.retired.remove(&self.id);
+        })?;
+        let vote = self.log.read_vote().await.map_err(io::Error::other)?;
+        let term = 1 + vote
+            .map_or(0, |vote| vote.leader_id().term)
+            .max(self.last.term);
+        let voted = self.log.save_vote(&Vote::new(term, self.id)).await;
+        voted.map_err(io::Error::other)?;
+        let state = self.log.get_log_state().await.map_err(io::Error::other)?;
+        // After a crash, the log can end before the last snapshot.
+        if state
+            .last_log_id
+            .is_none_or(|id| id.index < self.last.index)
+        {
+            self.log
+                .purge(self.last.into())
+                .await
+                .map_err(io::Error::other)?;
+        }
+        let place = Place {
+            term,
+            node: self.id,
+            index: self.last.index + 1,
+        };
+        let alone = Members::new(vec![[self.id].into()], BTreeMap::from([(self.id, self.me)]));
+        let entry = LogEntry {
+            log_id: place.into(),
+            payload: EntryPayload::Membership(alone),
+        };
+        self.log
+            .blocking_append([entry])
+            .await
+            .map_err(io::Error::other)
+    }
+}

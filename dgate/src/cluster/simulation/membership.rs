@@ -1,0 +1,283 @@
+//! Schedules in which the nodes share one file with `expect: 3`: forming, replacing, and moving votes.
+
+use super::clients::Clients;
+use super::scheduler::{self, below, delay, now};
+use super::world::{self, World, until, within};
+use super::{network, seeds};
+use crate::cluster::Change;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Runs schedules, and names the seed of one that fails.
+fn each<F: Future<Output = ()> + 'static>(count: u64, schedule: impl Fn() -> F) {
+    for seed in seeds(count) {
+        println!("DGATE_SEED={seed} DGATE_SCHEDULES=1");
+        scheduler::run(seed, schedule());
+    }
+}
+
+/// The machines whose nodes vote, according to the leader.
+fn voters() -> BTreeSet<u64> {
+    let leader = world::leader().and_then(network::node);
+    let members = leader.map(|leader| leader.members()).unwrap_or_default();
+    let voters = members.voter_ids().filter_map(|id| members.get_node(&id));
+    voters.map(world::machine_of).collect()
+}
+
+fn learner(world: &World) -> u64 {
+    world.ids().find(|id| !voters().contains(id)).unwrap()
+}
+
+/// Whether all running nodes are ready, agree on three running voters, and are the only members if `alone`.
+fn is_settled(alone: bool) -> bool {
+    let nodes = world::nodes();
+    let running: BTreeSet<u64> = nodes.iter().map(|node| node.id).collect();
+    nodes.iter().all(|node| {
+        let members = node.members();
+        let has_voters = node.machine.read(
+            |at| matches!(at.roster.groups(), [all] if all.len() == 3 && all.is_subset(&running)),
+        );
+        node.why_not_ready().is_none()
+            && has_voters
+            && nodes
+                .iter()
+                .all(|other| members.get_node(&other.id) == Some(&other.me))
+            && (!alone || members.nodes().count() == nodes.len())
+    })
+}
+
+async fn settled(world: &World) {
+    until("one cluster of all nodes", async || {
+        world::nodes().len() == world.ids().count() && is_settled(true)
+    })
+    .await;
+}
+
+/// Fails as soon as a second cluster has committed an entry.
+fn allow_one_cluster() {
+    let first = RefCell::new(None);
+    scheduler::spawn(scheduler::OUTSIDE, async move {
+        loop {
+            for at in world::nodes().iter().map(|node| node.machine.position()) {
+                if at.applied.is_some_and(|place| place.index > 0) {
+                    let mut first = first.borrow_mut();
+                    assert_eq!(
+                        first.get_or_insert(at.cluster.clone()),
+                        &at.cluster,
+                        "a second cluster"
+                    );
+                }
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    });
+}
+
+async fn formed(size: u64) -> (Rc<World>, Rc<Clients>) {
+    let world = World::sharing_a_file(size);
+    allow_one_cluster();
+    world.heal();
+    settled(&world).await;
+    (world.clone(), Clients::start(world, None).await)
+}
+
+#[test]
+fn nodes_with_one_file_form_one_cluster_in_any_order() {
+    each(50, || async {
+        let size = if below(4) == 0 { 5 } else { 3 };
+        let world = World::sharing_a_file(size);
+        allow_one_cluster();
+        // With more nodes than `expect`, hidden nodes are the risk that the manual describes.
+        let hides = size == 3 && below(2) == 0;
+        let loss = below(2) * below(10);
+        network::with(|network| (network.hides_stopped, network.loss) = (hides, loss));
+        let mut waiting: Vec<u64> = world.ids().collect();
+        while !waiting.is_empty() {
+            assert!(
+                world::nodes().iter().all(|node| !node.has_state()),
+                "formed too early"
+            );
+            world.start(waiting.swap_remove(below(waiting.len() as u64) as usize));
+            delay(if waiting.is_empty() { 900 } else { 1500 }).await;
+        }
+        // The faults hit while the cluster forms.
+        let lost = world.any();
+        for _ in 0..=below(3) {
+            let id = if below(2) == 0 { lost } else { world.any() };
+            match id == lost {
+                true => world.lose_volume(id),
+                false => world.crash(id),
+            }
+            delay(300).await;
+            world.start(id);
+            delay(300).await;
+        }
+        world.heal();
+        settled(&world).await;
+        Clients::start(world, None).await.finish().await;
+    });
+}
+
+#[test]
+fn nodes_with_new_volumes_and_addresses_lose_no_write() {
+    each(12, || async {
+        let (world, clients) = formed(3 + below(2)).await;
+        for round in 1..=3 {
+            delay(1000).await;
+            let id = world::leader()
+                .filter(|_| below(2) == 0)
+                .unwrap_or(world.any());
+            match below(4) {
+                0 => world.lose_volume(id),
+                1 => {
+                    world.lose_volume(id);
+                    network::with(|network| network.ips.insert(id, 100 * round + id));
+                }
+                // All nodes get new addresses, or those of each other.
+                kind => {
+                    world.ids().for_each(|id| world.crash(id));
+                    let mut ips: Vec<_> = world.ids().map(network::ip).collect();
+                    ips.rotate_left(1);
+                    let new = |(id, ip)| (id, if kind == 2 { ip } else { 100 * round + id });
+                    network::with(|network| network.ips = world.ids().zip(ips).map(new).collect());
+                }
+            }
+            delay(2000).await;
+            world.heal();
+            settled(&world).await;
+        }
+        clients.finish().await;
+    });
+}
+
+#[test]
+fn a_learner_takes_the_vote_of_a_node_that_is_dead_for_a_minute() {
+    each(2, || async {
+        let (world, clients) = formed(4).await;
+        let before = voters();
+        let dead = *before.iter().nth(below(3) as usize).unwrap();
+        world.crash(dead);
+        let crashed = now();
+        within(90, "the vote", async || is_settled(false)).await;
+        assert!(now() - crashed >= Duration::from_secs(60) && !voters().contains(&dead));
+        // The cluster tolerates a failure again.
+        world.crash(world::leader().unwrap());
+        until("a leader", async || {
+            world::nodes().iter().all(|node| node.has_leader())
+        })
+        .await;
+        world.heal();
+        settled(&world).await;
+        assert!(!voters().contains(&dead));
+        clients.finish().await;
+    });
+}
+
+#[test]
+fn a_dead_learner_is_dropped_and_can_return() {
+    each(1, || async {
+        let world = World::sharing_a_file(4);
+        world.heal();
+        settled(&world).await;
+        let dead = learner(&world);
+        let id = network::node(dead).unwrap().id;
+        world.crash(dead);
+        within(330, "the end of the learner", async || is_settled(true)).await;
+        world.heal();
+        settled(&world).await;
+        assert_eq!(network::node(dead).unwrap().id, id);
+        Clients::start(world, None).await.finish().await;
+    });
+}
+
+#[test]
+fn a_removed_node_does_not_return_with_its_storage() {
+    each(1, || async {
+        let (world, clients) = formed(4).await;
+        let removed = learner(&world);
+        let id = network::node(removed).unwrap().id;
+        world.crash(removed);
+        let leader = world::leader().unwrap();
+        let node = network::node(leader).unwrap();
+        let done = scheduler::on(
+            leader,
+            async move { node.change(Change::Remove { id }).await },
+        );
+        done.await.unwrap().unwrap();
+        world.heal();
+        for _ in 0..100 {
+            delay(100).await;
+            assert!(network::node(removed).is_none_or(|node| node.why_not_ready().is_some()));
+        }
+        assert!(
+            network::node(leader)
+                .unwrap()
+                .members()
+                .get_node(&id)
+                .is_none()
+        );
+        world.lose_volume(removed);
+        world.heal();
+        settled(&world).await;
+        clients.finish().await;
+    });
+}
+
+#[test]
+fn scaling_down_keeps_the_majority_whichever_nodes_stop() {
+    each(8, || async {
+        let (world, clients) = formed(5).await;
+        let mut stopping = voters();
+        stopping.remove(&(1 + below(3)));
+        let mut ends = Vec::new();
+        for id in stopping {
+            let (node, world) = (network::node(id).unwrap(), world.clone());
+            ends.push(async move {
+                delay(if below(2) == 0 { 5 } else { 3000 }).await;
+                let _ = scheduler::on(id, async move { node.step_back().await }).await;
+                world.crash(id);
+            });
+        }
+        futures_util::future::join_all(ends).await;
+        sleep(Duration::from_secs(3)).await;
+        within(10, "a leader", async || {
+            world::nodes().iter().all(|node| node.has_leader())
+        })
+        .await;
+        world.heal();
+        settled(&world).await;
+        clients.finish().await;
+    });
+}
+
+#[test]
+fn new_nodes_form_no_cluster_beside_a_survivor() {
+    each(2, || async {
+        let (world, _clients) = formed(4).await;
+        (1..=3).for_each(|id| world.lose_volume(id));
+        world.heal();
+        sleep(Duration::from_secs(10)).await;
+        for node in (1..=3).filter_map(network::node) {
+            assert!(
+                !node.has_state() && node.why_not_ready().unwrap().contains("lost its majority")
+            );
+        }
+        assert_eq!(network::node(4).unwrap().why_not_ready(), None);
+    });
+}
+
+#[test]
+fn nodes_that_all_have_bootstrap_end_in_one_cluster() {
+    each(10, || async {
+        let world = World::all_bootstrapping(3);
+        for id in world.ids() {
+            world.start(id);
+            delay(if below(2) == 0 { 5 } else { 500 }).await;
+        }
+        settled(&world).await;
+        Clients::start(world, None).await.finish().await;
+    });
+}

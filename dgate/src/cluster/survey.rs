@@ -1,0 +1,214 @@
+//! What this node knows about the others. Each node asks all members once a second, and logs what changes.
+
+use super::Cluster;
+use super::peers::Recipient;
+use super::wire::NodeStatus;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// What this node knows about another one.
+#[derive(Clone, Default)]
+pub(super) struct Seen {
+    /// Its last answer.
+    pub(super) status: Option<NodeStatus>,
+    /// Why the last request failed.
+    pub(super) error: Option<String>,
+    /// Since when it does not answer, or cannot write its log.
+    pub(super) failing: Option<Instant>,
+    /// Its time in milliseconds since 1970, and when that was.
+    pub(super) clock: Option<(i64, std::time::Instant)>,
+}
+
+impl Seen {
+    /// Its status, if it has answered the last request.
+    pub(super) fn answer(&self) -> Option<&NodeStatus> {
+        self.status.as_ref().filter(|_| self.error.is_none())
+    }
+}
+
+/// Whether this node belongs to the cluster, according to a state that contains the log up to `applied`.
+#[derive(Clone, Copy)]
+pub(super) struct Listing {
+    applied: u64,
+    is_member: bool,
+    /// It was removed on purpose.
+    is_retired: bool,
+}
+
+impl Cluster {
+    /// The newest listing. The leader stops sending to a removed node, which may miss the entry that removes it.
+    fn listing(&self) -> Option<Listing> {
+        // The first snapshot can be older than the entry that adds this node.
+        if self.progress.is_new.load(Relaxed) {
+            return None;
+        }
+        let own = self.machine.read(|at| Listing {
+            applied: at.applied.map_or(0, |place| place.index),
+            is_member: at.roster.contains(self.id, &self.me.storage),
+            is_retired: at.retired.contains(&self.id),
+        });
+        let heard = *self.listing.lock();
+        Some(
+            heard
+                .filter(|heard| heard.applied > own.applied)
+                .unwrap_or(own),
+        )
+    }
+
+    /// Whether this node no longer belongs to the cluster.
+    pub(super) fn is_removed(&self) -> bool {
+        self.listing().is_some_and(|listing| !listing.is_member)
+    }
+
+    /// Whether the cluster has given this node up for dead, so that it may join again.
+    pub(super) fn is_dropped(&self) -> bool {
+        self.config.expect.is_some()
+            && self
+                .listing()
+                .is_some_and(|listing| !listing.is_member && !listing.is_retired)
+    }
+
+    pub(super) fn is_unreachable(&self, id: u64) -> bool {
+        self.seen
+            .lock()
+            .get(&id)
+            .is_some_and(|seen| seen.error.is_some())
+    }
+
+    /// Takes note of what another node of this cluster says.
+    pub(super) fn learn_from(&self, status: &NodeStatus) {
+        self.take_hints(status);
+        if !status.has_state() {
+            return;
+        }
+        self.committed.fetch_max(status.applied, Relaxed);
+        let is_retired = status.removed.contains(&self.id);
+        let is_own = |(id, storage): &(u64, String)| *id == self.id && *storage == self.me.storage;
+        let heard = Listing {
+            applied: status.applied,
+            // The previous release does not name the members.
+            is_member: match status.members.is_empty() {
+                true => !is_retired,
+                false => status.members.iter().any(is_own),
+            },
+            is_retired,
+        };
+        let mut known = self.listing.lock();
+        if known.is_none_or(|known| known.applied < heard.applied) {
+            *known = Some(heard);
+        }
+    }
+
+    /// Asks all other members for their status.
+    pub(super) async fn survey(&self, within: Duration) -> BTreeMap<u64, Seen> {
+        let members = self.members();
+        let others = members.nodes().filter(|(id, _)| **id != self.id);
+        let others: Vec<_> = others
+            .map(|(id, member)| self.ask_status(*id, Recipient::member(*id, member), within))
+            .collect();
+        let answers = futures_util::future::join_all(others).await;
+        let members = self.members();
+        self.seen
+            .lock()
+            .retain(|id, _| members.get_node(id).is_some());
+        answers.into_iter().collect()
+    }
+
+    async fn ask_status(&self, id: u64, to: Recipient, within: Duration) -> (u64, Seen) {
+        let asked = std::time::Instant::now();
+        let answer = self.peers.status(&to, within).await;
+        if let Ok(status) = &answer {
+            self.learn_from(status);
+        }
+        let mut all = self.seen.lock();
+        let seen = all.entry(id).or_default();
+        seen.error = answer.as_ref().err().map(ToString::to_string);
+        seen.failing = match &answer {
+            Ok(status) if !status.halted => None,
+            _ => seen.failing.or(Some(Instant::now())),
+        };
+        if let Ok(status) = answer {
+            if asked.elapsed() < INTERVAL {
+                seen.clock = Some((status.time, asked));
+            }
+            seen.status = Some(status);
+        }
+        (id, seen.clone())
+    }
+
+    /// Keeps the knowledge about the other nodes fresh, logs problems when they change, and does the work of a leader.
+    pub(super) async fn watch(self: Arc<Self>) {
+        let (mut problem, mut before, mut rounds_without) = (None, BTreeMap::new(), 0_u32);
+        loop {
+            let seen = self.survey(self.times.survey).await;
+            log_changes(&before, &seen);
+            before = seen;
+            let now = self.problem();
+            if let Some(reason) = now.as_ref().filter(|_| now != problem) {
+                tracing::error!(
+                    id = self.id,
+                    reason,
+                    "this node has a problem in the cluster"
+                );
+            }
+            problem = now;
+            // One round can fail because the nodes do not start at the same moment.
+            match self.quorum_problem().filter(|_| !self.is_removed()) {
+                Some(reason) => {
+                    rounds_without = rounds_without.saturating_add(1);
+                    if rounds_without == 2 {
+                        tracing::error!(reason, "the cluster has lost its majority");
+                    }
+                }
+                None if std::mem::take(&mut rounds_without) >= 2 => {
+                    tracing::info!("the cluster has a majority again");
+                }
+                None => {}
+            }
+            // The elections of a removed node would only disturb the members.
+            self.raft.runtime_config().elect(!self.is_removed());
+            if !self.is_removed() {
+                self.maintain().await;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Logs and counts the elections that a node has won.
+    pub(super) async fn count_leaders(self: Arc<Self>) {
+        let (mut metrics, mut known) = (self.raft.server_metrics(), None);
+        loop {
+            let vote = metrics.borrow_and_update().vote;
+            let leader = vote.leader_id().node_id;
+            if vote.is_committed() && leader != 0 && known != Some(vote) {
+                if known.replace(vote).is_some() {
+                    self.leader_changes.fetch_add(1, Relaxed);
+                }
+                tracing::info!(leader, "a node leads the cluster");
+            }
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn log_changes(before: &BTreeMap<u64, Seen>, now: &BTreeMap<u64, Seen>) {
+    for (node, now) in now {
+        match (
+            &now.error,
+            before.get(node).and_then(|seen| seen.error.as_ref()),
+        ) {
+            (Some(error), known) if known != Some(error) => {
+                tracing::warn!(node, error, "a node of the cluster is unavailable");
+            }
+            (None, Some(_)) => tracing::info!(node, "a node of the cluster is available again"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! With `expect`, the leader chooses the voters. Learners take the votes of dead nodes, and dead learners are dropped.
+//!
+//! A dropped node keeps its id, unlike a removed one. If it returns with its storage, it joins again as a learner.
+
+use super::Cluster;
+use super::survey::Seen;
+use super::types::{Member, Members};
+use super::wire::Changed;
+use openraft::ChangeMembers;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A voter loses its vote after this time. A restart is shorter.
+const VOTE: Duration = Duration::from_secs(60);
+
+/// An unreachable learner is dropped after this time.
+const MEMBER: Duration = Duration::from_secs(300);
+
+/// The order in which nodes get votes. A StatefulSet removes the highest numbers first, so `dgate-9` precedes `dgate-10`.
+pub(super) fn order(member: &Member) -> (usize, &str, usize, &str) {
+    let Member { host, address, .. } = member;
+    (host.len(), host, address.len(), address)
+}
+
+/// The condition of a member, from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Current,
+    Behind,
+    /// It stops, or has not worked for a short time.
+    Away,
+    /// It has not worked for [`VOTE`].
+    Dead,
+    /// It has not answered for [`MEMBER`], or a new node has taken its place.
+    Gone,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seat {
+    id: u64,
+    votes: bool,
+    health: Health,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Voters(BTreeSet<u64>),
+    Drop(u64),
+}
+
+fn spare(seats: &[Seat]) -> impl Iterator<Item = u64> {
+    let ready = |seat: &&Seat| !seat.votes && seat.health == Health::Current;
+    seats.iter().filter(ready).map(|seat| seat.id)
+}
+
+/// The next change towards `expect` working voters. `seats` are in their [`order`].
+fn plan(expect: usize, leader: u64, seats: &[Seat]) -> Option<Step> {
+    let mut voters: Vec<&Seat> = seats.iter().filter(|seat| seat.votes).collect();
+    let before: BTreeSet<u64> = voters.iter().map(|seat| seat.id).collect();
+    voters.sort_by_key(|seat| (seat.id != leader, seat.health));
+    voters.truncate(expect);
+    let working = voters
+        .iter()
+        .take_while(|seat| seat.health < Health::Dead)
+        .count();
+    let (working, dead) = voters.split_at(working);
+    let ids = |seats: &[&Seat]| seats.iter().map(|seat| seat.id).collect::<Vec<_>>();
+    // Without a successor, a dead voter stays. It may return, and fewer voters would tolerate no more failures.
+    let ranked = ids(working)
+        .into_iter()
+        .chain(spare(seats))
+        .chain(ids(dead));
+    let after: BTreeSet<u64> = ranked.take(expect).collect();
+    if after != before {
+        return Some(Step::Voters(after));
+    }
+    let gone = seats
+        .iter()
+        .find(|seat| !seat.votes && seat.health == Health::Gone);
+    gone.map(|seat| Step::Drop(seat.id))
+}
+
+/// The voters after `id` has stopped, if the majority depends on it and a learner can take its vote.
+fn plan_without(id: u64, seats: &[Seat]) -> Option<Step> {
+    let voters = || seats.iter().filter(|seat| seat.votes);
+    let others = || voters().filter(|seat| seat.id != id);
+    let remaining = others().filter(|seat| seat.health < Health::Away).count();
+    if others().count() == voters().count() || 2 * remaining > voters().count() {
+        return None;
+    }
+    let successor = spare(seats).next()?;
+    Some(Step::Voters(
+        others().map(|seat| seat.id).chain([successor]).collect(),
+    ))
+}
+
+/// Whether a new node has taken the place of a member: at its address, or as the only one with its host name and port.
+fn is_successor(new: &Member, old: &Member, members: &Members) -> bool {
+    let place = |member: &Member| {
+        let port = member
+            .address
+            .rsplit_once(':')
+            .map(|(_, port)| port.to_owned());
+        (member.host.clone(), port)
+    };
+    let there = members
+        .nodes()
+        .filter(|(_, node)| place(node) == place(old));
+    new.address == old.address
+        || !old.host.is_empty() && place(new) == place(old) && there.count() == 2
+}
+
+impl Cluster {
+    fn seats(&self) -> Vec<Seat> {
+        let (members, seen) = (self.members(), self.seen.lock().clone());
+        let answers =
+            |id: u64| id == self.id || seen.get(&id).is_some_and(|seen| seen.answer().is_some());
+        let health = |id: u64, member: &Member| {
+            let is_replaced = || {
+                let mut others = members.nodes().filter(|(other, _)| answers(**other));
+                others.any(|(_, new)| is_successor(new, member, &members))
+            };
+            let known = seen.get(&id);
+            let failing = known
+                .and_then(|seen| seen.failing)
+                .map(|since| since.elapsed());
+            match (failing, known.and_then(Seen::answer)) {
+                _ if id == self.id => Health::Current,
+                (Some(time), None) if time >= MEMBER || is_replaced() => Health::Gone,
+                (Some(time), _) if time >= VOTE => Health::Dead,
+                (None, Some(status)) if !status.stopping => match self.has_caught_up(id) {
+                    true => Health::Current,
+                    false => Health::Behind,
+                },
+                _ => Health::Away,
+            }
+        };
+        let mut nodes: Vec<_> = members.nodes().collect();
+        nodes.sort_by_key(|(_, member)| order(member));
+        let seat = |(id, member): (&u64, &Member)| Seat {
+            id: *id,
+            votes: members.voter_ids().any(|voter| voter == *id),
+            health: health(*id, member),
+        };
+        nodes.into_iter().map(seat).collect()
+    }
+
+    /// Makes the next change towards `expect` working voters, as the leader.
+    pub(super) async fn keep_voters(&self, expect: u64) -> Result<(), Changed> {
+        self.take(plan(expect as usize, self.id, &self.seats()))
+            .await
+    }
+
+    /// Moves the vote of a node that stops, as the leader, if the majority would otherwise be lost.
+    pub(super) async fn release_vote(&self, id: u64) -> Result<(), Changed> {
+        self.survey(self.times.report).await;
+        let mut seats = self.seats();
+        if self.is_stopping() {
+            let own = seats.iter_mut().filter(|seat| seat.id == self.id);
+            own.for_each(|seat| seat.health = Health::Away);
+        }
+        self.take(plan_without(id, &seats)).await
+    }
+
+    async fn take(&self, step: Option<Step>) -> Result<(), Changed> {
+        match step {
+            None => {}
+            Some(Step::Voters(voters)) => {
+                self.apply(ChangeMembers::ReplaceAllVoters(voters.clone()), true)
+                    .await?;
+                tracing::info!(?voters, "the cluster has other voters");
+            }
+            Some(Step::Drop(node)) => {
+                self.remove(node).await?;
+                tracing::info!(node, "a dead node was dropped from the cluster");
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter for each node from id 1 on: the initial of its health, in upper case for a voter.
+    fn seats(text: &str) -> Vec<Seat> {
+        let seat = |(id, letter): (u64, char)| Seat {
+            id,
+            votes: letter.is_uppercase(),
+            health: match letter.to_ascii_lowercase() {
+                'c' => Health::Current,
+                'b' => Health::Behind,
+                'a' => Health::Away,
+                'd' => Health::Dead,
+                _ => Health::Gone,
+            },
+        };
+        (1..).zip(text.chars()).map(seat).collect()
+    }
+
+    fn voters<const N: usize>(ids: [u64; N]) -> Option<Step> {
+        Some(Step::Voters(ids.into()))
+    }
+
+    #[test]
+    fn the_cluster_keeps_the_expected_number_of_working_voters() {
+        for (nodes, step) in [
+            ("CCCcc", None),
+            ("CCAc", None),
+            ("CCD", None),
+            ("CCGb", None),
+            ("CCDad", None),
+            ("CDCbc", voters([1, 3, 5])),
+            ("CCGc", voters([1, 2, 4])),
+            ("Cccc", voters([1, 2, 3])),
+            ("CACCC", voters([1, 3, 4])),
+            ("CCCdg", Some(Step::Drop(5))),
+        ] {
+            assert_eq!(plan(3, 1, &seats(nodes)), step, "{nodes}");
+        }
+        assert_eq!(plan(3, 5, &seats("CCCCC")), voters([1, 2, 5]));
+    }
+
+    #[test]
+    fn a_node_that_stops_keeps_its_vote_unless_the_majority_depends_on_it() {
+        assert_eq!(plan_without(3, &seats("CCAc")), None);
+        assert_eq!(plan_without(3, &seats("CAAac")), voters([1, 2, 5]));
+        assert_eq!(plan_without(3, &seats("CAAab")), None);
+        assert_eq!(plan_without(4, &seats("CAAac")), None);
+    }
+
+    #[test]
+    fn a_host_name_identifies_a_node_only_if_it_is_unique() {
+        let member = |host: &str, address: &str| Member {
+            host: host.to_owned(),
+            address: address.to_owned(),
+            ..Member::default()
+        };
+        let old = member("dgate-0", "10.0.0.1:9090");
+        let (same, other) = (
+            member("dgate-0", "10.0.0.7:9090"),
+            member("dgate-1", "10.0.0.2:9090"),
+        );
+        let check = |all: &[&Member]| {
+            let nodes = (1..).zip(all.iter().map(|node| (*node).clone()));
+            let nodes: std::collections::BTreeMap<u64, _> = nodes.collect();
+            is_successor(all[1], all[0], &Members::new(vec![[1].into()], nodes))
+        };
+        assert!(check(&[&old, &same, &other]));
+        assert!(!check(&[&old, &other]));
+        assert!(!check(&[&old, &same, &same]));
+        assert!(check(&[&old, &member("new", "10.0.0.1:9090")]));
+    }
+}

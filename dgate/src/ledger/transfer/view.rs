@@ -1,0 +1,219 @@
+//! The documents and the history as they were at one moment, while writers go on.
+//!
+//! While a [`View`] is open, each write first notes the records that it replaces. The view reads the store, and puts
+//! those records back. If they take too much memory, writers wait until the view is closed.
+
+use super::pages::{Page, Records};
+use crate::ledger::layout;
+use crate::store::{Batch, DiskStatus, Store, StoreError, Visit};
+use parking_lot::{Condvar, Mutex};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The replaced records may take about this many bytes.
+const LIMIT: usize = 64 << 20;
+
+/// The memory that a record takes beside its key and its value.
+const OVERHEAD: usize = 96;
+
+/// A store of which one view can be open.
+pub(in crate::ledger) struct Viewable {
+    store: Arc<dyn Store>,
+    /// Set while a view is open.
+    replaced: Mutex<Option<Replaced>>,
+    closed: Condvar,
+}
+
+#[derive(Default)]
+struct Replaced {
+    /// `None` if the key did not exist.
+    records: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    bytes: usize,
+}
+
+impl Viewable {
+    pub(in crate::ledger) fn new(store: Arc<dyn Store>) -> Self {
+        Self {
+            store,
+            replaced: Mutex::default(),
+            closed: Condvar::new(),
+        }
+    }
+
+    /// Opens a view, as soon as no other is open. The caller holds the lock of the ledger, so no write is under way.
+    pub(super) fn view(&self) -> View<'_> {
+        let mut replaced = self.replaced.lock();
+        self.closed.wait_while(&mut replaced, |now| now.is_some());
+        *replaced = Some(Replaced::default());
+        View(self)
+    }
+
+    fn note(&self, key: &[u8]) -> Result<(), StoreError> {
+        let mut replaced = self.replaced.lock();
+        self.closed.wait_while(&mut replaced, |now| {
+            now.as_ref().is_some_and(|now| now.bytes > LIMIT)
+        });
+        if let Some(replaced) = &mut *replaced
+            && !replaced.records.contains_key(key)
+        {
+            let old = self.store.get(key)?;
+            replaced.bytes += OVERHEAD + key.len() + old.as_ref().map_or(0, Vec::len);
+            replaced.records.insert(key.to_vec(), old);
+        }
+        Ok(())
+    }
+}
+
+impl Store for Viewable {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.store.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.store.scan(from, to, visit)
+    }
+
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
+        self.store.scan_back(from, to, visit)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        let prefixes = layout::replicated();
+        for (key, _) in batch.iter() {
+            if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+                self.note(key)?;
+            }
+        }
+        self.store.write(batch)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.store.sync()
+    }
+
+    fn disk(&self) -> Option<DiskStatus> {
+        self.store.disk()
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.store.is_wanted()
+    }
+
+    fn close(&self) -> Result<(), StoreError> {
+        self.store.close()
+    }
+}
+
+/// The replicated records at the time of [`Viewable::view`].
+pub(super) struct View<'a>(&'a Viewable);
+
+impl Records for View<'_> {
+    fn page(&self, from: &[u8], end: &[u8]) -> Result<Page, StoreError> {
+        // The store is read first. Each change in the page was noted before it was written.
+        let Page { records, next } = self.0.store.page(from, end)?;
+        let mut records: BTreeMap<_, _> = records.into_iter().collect();
+        let until = next.as_deref().unwrap_or(end);
+        let range = (Bound::Included(from), Bound::Excluded(until));
+        if let Some(replaced) = &*self.0.replaced.lock() {
+            for (key, old) in replaced.records.range::<[u8], _>(range) {
+                match old {
+                    Some(old) => records.insert(key.clone(), old.clone()),
+                    None => records.remove(key),
+                };
+            }
+        }
+        let records = records.into_iter().collect();
+        Ok(Page { records, next })
+    }
+}
+
+impl Drop for View<'_> {
+    fn drop(&mut self) {
+        *self.0.replaced.lock() = None;
+        self.0.closed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Node;
+    use crate::ledger::{ChangeSet, Codec, Ledger, Options};
+    use crate::resource::{Document, Key, Kind, Spec};
+    use crate::store::MemoryStore;
+    use serde_json::json;
+
+    #[test]
+    fn a_copy_has_the_state_of_its_start_while_writes_go_on() {
+        let ledger = Ledger::open(Arc::new(MemoryStore::new()), Codec::default(), 2).unwrap();
+        let apply = |change| {
+            let (index, now) = (ledger.last_applied() + 1, time::OffsetDateTime::now_utc());
+            ledger
+                .apply(index, now, change, &Options::default())
+                .unwrap();
+        };
+        let put = |kind, spec| {
+            apply(ChangeSet::put(
+                Spec::stored(kind, &Node::from_json(&spec)).unwrap(),
+            ));
+        };
+        let write = |id: &str, bytes| {
+            let document = Document::new("n", "c", id, "x".repeat(bytes).into());
+            apply(ChangeSet::put(Spec::Document(Box::new(document))));
+        };
+        put(Kind::Namespace, json!({"name": "n"}));
+        put(Kind::Collection, json!({"namespace": "n", "name": "c"}));
+        (0..10).for_each(|id| write(&id.to_string(), 400_000));
+        let copy = |meanwhile: &dyn Fn(usize)| {
+            let mut lines = Vec::new();
+            let mut line = |line: &str| {
+                meanwhile(lines.len());
+                lines.push(line.to_owned());
+                true
+            };
+            ledger.copy(&mut line).unwrap();
+            lines
+        };
+        let quiet = copy(&|_| ());
+        let busy = copy(&|count| {
+            let id = (count * 7 % 10).to_string();
+            write(&id, count);
+            write(&format!("{id}-new"), count);
+            if count % 2 == 0 {
+                apply(ChangeSet::delete(Key::document("n", "c", &id)));
+            }
+            put(Kind::Namespace, json!({"name": format!("n{count}")}));
+        });
+        assert!(busy == quiet);
+        assert!(copy(&|_| ()) != quiet);
+    }
+
+    #[test]
+    fn writers_wait_when_the_replaced_records_reach_the_limit() {
+        let store = Viewable::new(Arc::new(MemoryStore::new()));
+        let write = |key: &str, bytes| {
+            let mut batch = Batch::new();
+            batch.put(key, vec![0; bytes]);
+            store.write(batch).unwrap();
+        };
+        write("document/a", LIMIT);
+        let view = store.view();
+        write("document/a", 1);
+        write("raft/vote", 1);
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| write("document/b", 1));
+            let page = view.page(b"document/", b"document0").unwrap();
+            assert_eq!(page.records.len(), 1);
+            assert_eq!(page.records[0].1.len(), LIMIT);
+            assert!(!waiting.is_finished());
+            drop(view);
+        });
+        assert_eq!(store.get(b"document/b").unwrap(), Some(vec![0]));
+    }
+}

@@ -1,0 +1,230 @@
+//! How nodes come to be exactly one cluster: with one file, after lost volumes, and at new addresses.
+
+use super::*;
+
+/// The file of a node without `node.id`, with a route that responds with "shop".
+fn with_route(place: Place, cluster: Value) -> Place {
+    let route = json!({"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": "shop"}}]});
+    let config = json!({"version": 1, "storage": {"path": "data"}, "log": {"format": "json"}, "cluster": cluster,
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "admin": {"listen": "127.0.0.1:0"},
+        "resources": {"routes": [route]}});
+    place.file("dgate.yaml", &config.to_string())
+}
+
+fn sharing(addresses: &[String], at: usize) -> Place {
+    let cluster =
+        json!({"listen": addresses[at], "secret": SECRET, "seeds": addresses, "expect": 3});
+    with_route(Place::new(), cluster)
+}
+
+/// `DGATE_STARTS` sets the number of rounds.
+#[tokio::test]
+async fn nodes_with_one_file_form_one_cluster_and_replace_a_lost_volume() {
+    let rounds = std::env::var("DGATE_STARTS").map_or(2_u32, |text| text.parse().unwrap());
+    for seed in 0..rounds {
+        // A small generator, so that a round can be repeated.
+        let mut state = u64::from(seed);
+        let mut below = |limit: u64| {
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) % limit
+        };
+        let addresses = [free_address(), free_address(), free_address()];
+        let mut order = [0, 1, 2];
+        order.swap(2, below(3) as usize);
+        order.swap(1, below(2) as usize);
+        let mut nodes: Vec<Process> = Vec::new();
+        for at in order {
+            for early in &nodes {
+                not_ready(early, "every seed must answer").await;
+                let answer = get(early.addr(), "/").await;
+                assert_eq!(
+                    (answer.status, &answer.json()["code"]),
+                    (503, &json!("not_ready"))
+                );
+                assert_eq!(ask(early, "GET", "export", None).await.status, 503);
+            }
+            nodes.push(sharing(&addresses, at).serve(&[]));
+        }
+        // In every other round, the volume is lost while the cluster forms.
+        if seed % 2 == 0 {
+            has_voters(&nodes[0], 3).await;
+        } else {
+            tokio::time::sleep(std::time::Duration::from_millis(below(600))).await;
+        }
+        let lost = nodes.swap_remove(below(3) as usize);
+        nodes.push(without_volume(lost.kill()).serve(&[]));
+        for node in &nodes {
+            ready(node).await;
+            assert_eq!(get(node.addr(), "/").await.text(), "shop", "seed {seed}");
+            has_voters(node, 3).await;
+        }
+        change(&nodes[2], "namespace/shared", json!({})).await;
+        for node in &nodes {
+            let read = insist(node, "GET", "namespace/shared?consistent=true", None).await;
+            assert_eq!(read.status, 200, "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn nodes_share_a_certificate_for_the_name_of_their_seeds() {
+    let authority = Place::new();
+    for args in [&["init", "."][..], &["node", ".", "localhost"]] {
+        assert_eq!(
+            authority.run(&[&["cluster", "cert"], args].concat()).code,
+            Some(0)
+        );
+    }
+    let file = |name: &str| authority.path().join(name);
+    let tls = json!({"ca_cert_file": file("ca.pem"), "cert_file": file("node-localhost.pem"), "key_file": file("node-localhost.key")});
+    let addresses = [free_address(), free_address()];
+    let seeds = addresses
+        .clone()
+        .map(|at| at.replace("127.0.0.1", "localhost"));
+    let nodes = addresses.map(|listen| {
+        let cluster = json!({"listen": listen, "tls": tls, "seeds": seeds, "expect": 2});
+        with_route(Place::new(), cluster).serve(&[])
+    });
+    has_voters(&nodes[0], 2).await;
+
+    let status = ask(&nodes[1], "GET", "cluster", None).await.json();
+    assert!(status["nodes"][0]["host"].is_string(), "{status}");
+    let id = json!({"id": status["nodes"][0]["id"]});
+    let refused = insist(&nodes[0], "POST", "cluster/demote", Some(id)).await;
+    assert!(
+        refused.text().contains("chooses its voters"),
+        "{}",
+        refused.text()
+    );
+    let metrics = get(nodes[0].admin_addr(), "/metrics").await.text();
+    for certificate in ["node", "authority"] {
+        let name = format!(
+            "dgate_cluster_certificate_expiry_timestamp_seconds{{certificate=\"{certificate}\"}} "
+        );
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
+        assert!(value.unwrap().parse::<f64>().unwrap() > 2e9, "{metrics}");
+    }
+}
+
+#[test]
+fn expect_needs_seeds_and_excludes_bootstrap() {
+    for (cluster, message) in [
+        (json!({"expect": 3}), "`expect` needs `seeds`"),
+        (json!({"expect": 0, "seeds": ["a:1"]}), "expect"),
+        (
+            json!({"expect": 3, "seeds": ["a:1"], "bootstrap": true}),
+            "exclude each other",
+        ),
+    ] {
+        let done =
+            configured(Place::new(), 1, "127.0.0.1:1", cluster).run(&["check", "dgate.yaml"]);
+        assert!(
+            done.code == Some(78) && done.stderr.contains(message),
+            "{done:?}"
+        );
+    }
+}
+
+/// A stopped cluster of one, and a running node that has created a second cluster because its seed was silent.
+async fn two_clusters() -> (Place, Process) {
+    let (old, new) = (free_address(), free_address());
+    let older = node(2, &old, json!({"bootstrap": true}));
+    change(&older, "namespace/old", json!({})).await;
+    let older = older.kill();
+    let cluster = json!({"listen": new, "secret": SECRET, "seeds": [old], "bootstrap": true});
+    let younger = with_route(Place::new(), cluster).serve(&[]);
+    ready(&younger).await;
+    (older, younger)
+}
+
+#[tokio::test]
+async fn a_second_cluster_that_has_only_its_file_joins_the_older_one() {
+    let (older, younger) = two_clusters().await;
+    let older = older.serve(&[]);
+    has_voters(&older, 2).await;
+    ready(&younger).await;
+    assert_eq!(
+        ask(&younger, "GET", "namespace/old", None).await.status,
+        200
+    );
+    // The file applies to the older cluster too.
+    assert_eq!(get(younger.addr(), "/").await.text(), "shop");
+    let again = younger.kill().serve(&[]);
+    change(&again, "namespace/later", json!({})).await;
+}
+
+#[tokio::test]
+async fn a_second_cluster_that_has_accepted_a_write_keeps_it_and_is_not_ready() {
+    let (older, younger) = two_clusters().await;
+    change(&younger, "namespace/young", json!({})).await;
+    let older = older.serve(&[]);
+    not_ready(&younger, "an older one answers").await;
+    assert_eq!(
+        ask(&younger, "GET", "namespace/young", None).await.status,
+        200
+    );
+    assert_eq!(
+        ask(&younger, "PUT", "namespace/more", Some(json!({})))
+            .await
+            .status,
+        503
+    );
+    ready(&older).await;
+    let younger = younger.kill().serve(&[]);
+    assert!(!is_ready(&younger).await);
+}
+
+#[tokio::test]
+async fn a_removed_id_returns_only_with_an_empty_storage() {
+    let seed = free_address();
+    let first = node(1, &seed, json!({"bootstrap": true}));
+    let address = free_address();
+    let old = learner(&first, &address).await.kill();
+    members(&first, "remove", json!({"id": 2})).await;
+    let old = old.serve(&[]);
+    not_ready(&old, "was removed").await;
+    let add = json!({"id": 2, "address": address});
+    let refused = insist(&first, "POST", "cluster/add", Some(add.clone())).await;
+    assert!(
+        refused.text().contains("still has its data"),
+        "{}",
+        refused.text()
+    );
+
+    let old = old.kill();
+    let new = node(2, &address, json!({"seeds": [seed]}));
+    not_ready(&new, "dgate cluster add").await;
+    members(&first, "add", add).await;
+    has_voters(&first, 2).await;
+    ready(&new).await;
+    // The old storage does not count as the new member.
+    let old = configured(old, 2, &free_address(), json!({})).serve(&[]);
+    not_ready(&old, "was removed").await;
+}
+
+#[tokio::test]
+async fn nodes_find_each_other_by_one_seed_after_all_addresses_have_changed() {
+    let mut addresses = [free_address(), free_address(), free_address()];
+    let file = |place, at: usize, addresses: &[String; 3]| {
+        let more = json!({"bootstrap": at == 0, "seeds": [addresses[0]]});
+        configured(place, at as u64 + 1, &addresses[at], more).serve(&[])
+    };
+    let nodes = [0, 1, 2].map(|at| file(Place::new(), at, &addresses));
+    has_voters(&nodes[2], 3).await;
+    let places = nodes.map(Process::kill);
+    addresses.rotate_left(1);
+    addresses[1] = free_address();
+    let nodes: Vec<_> = places
+        .into_iter()
+        .enumerate()
+        .map(|(at, place)| file(place, at, &addresses))
+        .collect();
+    change(&nodes[2], "namespace/after", json!({})).await;
+    poll_until(2 * DEADLINE, "the new addresses", async || {
+        let status = ask(&nodes[1], "GET", "cluster", None).await.json();
+        (0..3).all(|at| status["nodes"][at]["address"] == addresses[at])
+    })
+    .await;
+}

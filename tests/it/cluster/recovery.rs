@@ -1,0 +1,128 @@
+//! A cluster that has lost its majority: what alerts can see, and `dgate cluster recover`.
+
+use super::*;
+
+fn status_code(process: &Process) -> Option<i32> {
+    let admin = format!("http://{}", process.admin_addr());
+    Place::new()
+        .run(&["cluster", "status", "--exit-code", "--admin", &admin])
+        .code
+}
+
+async fn shows(process: &Process, lines: &[&str]) {
+    poll_until(2 * DEADLINE, &lines.join(", "), async || {
+        let metrics = get(process.admin_addr(), "/metrics").await.text();
+        lines
+            .iter()
+            .all(|line| metrics.lines().any(|shown| shown == *line))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
+    let addresses = [free_address(), free_address(), free_address()];
+    let start = |at: usize| {
+        node(
+            at as u64 + 1,
+            &addresses[at],
+            json!({"bootstrap": at == 0, "seeds": addresses}),
+        )
+    };
+    let [first, second, third] = [0, 1, 2].map(start);
+    has_voters(&third, 3).await;
+    change(&third, "collection/default/notes", json!({})).await;
+    shows(
+        &third,
+        &[
+            "dgate_cluster_has_leader 1",
+            "dgate_cluster_reachable_voters 3",
+        ],
+    )
+    .await;
+    poll_until(DEADLINE, "exit code 0", async || {
+        status_code(&third) == Some(0)
+    })
+    .await;
+
+    let running = third.place().run(&["cluster", "recover", "--yes"]);
+    assert!(
+        running.code == Some(1) && running.stderr.contains("must be stopped"),
+        "{running:?}"
+    );
+    let third = third.kill();
+    change(&first, "namespace/meanwhile", json!({})).await;
+    let working = third.run(&["cluster", "recover", "--yes"]);
+    assert!(
+        working.code == Some(1) && working.stderr.contains("the cluster works"),
+        "{working:?}"
+    );
+
+    let third = third.serve(&[]);
+    change(&third, "document/default/notes/last", json!({"data": 1})).await;
+    let history = ask(&third, "GET", "revision", None).await.json();
+    let (first, second) = (first.kill(), second.kill());
+    let lost = [
+        "dgate_cluster_has_leader 0",
+        "dgate_cluster_reachable_voters 1",
+        "dgate_cluster_voters 3",
+    ];
+    shows(&third, &lost).await;
+    third.wait_for_line("the cluster has lost its majority");
+    assert_eq!(status_code(&third), Some(3));
+    ready(&third).await;
+
+    let third = third.kill();
+    let asked = third.run(&["cluster", "recover"]);
+    assert_eq!(asked.code, Some(1), "{asked:?}");
+    for text in [
+        "are lost, even if they were acknowledged",
+        "node 1 at",
+        "not confirmed",
+    ] {
+        assert!(asked.stderr.contains(text), "{asked:?}");
+    }
+    // Repeating it does no harm.
+    for _ in 0..2 {
+        let done = third.run(&["cluster", "recover", "--yes"]);
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    let third = third.serve(&[]);
+    has_voters(&third, 1).await;
+    let last = insist(
+        &third,
+        "GET",
+        "document/default/notes/last?consistent=true",
+        None,
+    )
+    .await;
+    assert_eq!(last.status, 200);
+    assert_eq!(ask(&third, "GET", "revision", None).await.json(), history);
+    change(&third, "namespace/after", json!({})).await;
+
+    // An old storage cannot mix with the recovered cluster, and an empty one joins under its old id.
+    let second = second.serve(&[]);
+    not_ready(&second, "the cluster was recovered").await;
+    let first = without_volume(first).serve(&[]);
+    has_voters(&third, 2).await;
+    ready(&first).await;
+    assert_eq!(
+        ask(&first, "GET", "namespace/after", None).await.status,
+        200
+    );
+}
+
+#[test]
+fn a_storage_without_a_cluster_cannot_be_recovered() {
+    let place = configured(Place::new(), 1, &free_address(), json!({}));
+    let missing = place.run(&["cluster", "recover", "--yes"]);
+    assert!(
+        missing.code == Some(1) && !place.path().join("data").exists(),
+        "{missing:?}"
+    );
+    let empty = place
+        .serve(&[])
+        .kill()
+        .run(&["cluster", "recover", "--yes"]);
+    assert!(empty.stderr.contains("no state of a cluster"), "{empty:?}");
+}
