@@ -150,28 +150,13 @@ impl Control {
                 name_undeclared(&self.committed(), &former, &declares);
             }
             if proposes {
-                self.note_file(declares, applied.revision, &outdated)?;
+                outdated.log();
+                let (revision, current) = (applied.revision, outdated.is_current());
+                self.ledger.set_file(declares, FileMark { revision, current })?;
                 globals.map_or(Ok(()), |globals| self.compile_with(globals))?;
             }
             return Ok(applied);
         }
-    }
-
-    /// Stores what the file of this cluster node declares, and when it changed.
-    fn note_file(
-        &self,
-        declares: Arc<BTreeMap<Key, FileDigest>>,
-        revision: u64,
-        outdated: &Outdated,
-    ) -> Result<(), LedgerError> {
-        outdated.log();
-        let changed = self.ledger.file() != declares;
-        self.ledger.set_file(declares)?;
-        if changed {
-            let current = outdated.is_current();
-            self.ledger.set_file_mark(FileMark { revision, current })?;
-        }
-        Ok(())
     }
 
     /// The changes since the last version of the file: the operations, and the resources that it no longer declares.

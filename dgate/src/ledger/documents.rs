@@ -1,6 +1,7 @@
 //! Reads documents from the store. [`writes`](super::writes) changes them.
 
 use super::record::{DocumentRecord, millis};
+use super::removal::Portion;
 use super::{Ledger, LedgerError, PAGE_BYTES, layout};
 use crate::resource::{Document, FileDigest, Key, Spec};
 use serde_json::Value as Json;
@@ -131,17 +132,27 @@ impl Ledger {
         end: &[u8],
         visit: Visit<'_>,
     ) -> Result<(), LedgerError> {
-        let marks = self.removal.marks();
-        super::scan(&*self.store, from, end, &mut |at, bytes| {
-            let Some(key) = layout::document_key(at) else {
-                return Ok(true);
-            };
-            let record = DocumentRecord::read_head(&key, bytes)?;
-            match marks.hide(at, &record.head) {
-                true => Ok(true),
-                false => visit(key, record, bytes),
-            }
-        })
+        let mut next = Some(from.to_vec());
+        // Writers wait during a scan, so it pauses after each portion of dead documents.
+        while let Some(from) = next.take() {
+            let (marks, mut dead) = (self.removal.marks(), Portion::default());
+            super::scan(&*self.store, &from, end, &mut |at, bytes| {
+                if dead.is_full() {
+                    next = Some(at.to_vec());
+                    return Ok(false);
+                }
+                let Some(key) = layout::document_key(at) else {
+                    return Ok(true);
+                };
+                let record = DocumentRecord::read_head(&key, bytes)?;
+                if marks.hide(at, &record.head) {
+                    dead.add(bytes);
+                    return Ok(true);
+                }
+                visit(key, record, bytes)
+            })?;
+        }
+        Ok(())
     }
 
     /// The digest that the configuration file has declared for a document. `None` if there is no such document.

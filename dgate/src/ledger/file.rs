@@ -67,11 +67,28 @@ impl Ledger {
         })
     }
 
-    pub(crate) fn set_file_mark(&self, mark: FileMark) -> Result<(), LedgerError> {
-        let mut batch = Batch::new();
-        batch.put(MARK, to_bytes(&mark));
-        self.store.write(batch)?;
-        Ok(self.store.sync()?)
+    /// Notes what the configuration file of this cluster node declares. `mark` counts if that has changed, or if the file
+    /// has no mark yet.
+    pub(crate) fn set_file(
+        &self,
+        declares: Arc<BTreeMap<Key, FileDigest>>,
+        mark: FileMark,
+    ) -> Result<(), LedgerError> {
+        let is_unmarked = self.file_mark()?.revision == u64::MAX;
+        let (mut inner, mut batch) = (self.inner.lock(), Batch::new());
+        write(&mut batch, &inner.file, &declares);
+        if !batch.is_empty() || is_unmarked {
+            batch.put(layout::HAD_FILE, "").put(MARK, to_bytes(&mark));
+        }
+        if inner.meta.former_file.take().is_some() {
+            batch.put(layout::META, to_bytes(&inner.meta));
+        }
+        if !batch.is_empty() {
+            self.store.write(batch)?;
+            self.store.sync()?;
+        }
+        inner.file = declares;
+        Ok(())
     }
 
     /// Set until the configuration file is applied for the first time after an upgrade from format 1.

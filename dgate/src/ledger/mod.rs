@@ -162,7 +162,7 @@ impl Ledger {
         let viewable = Arc::new(Viewable::new(store));
         let store: Arc<dyn Store> = viewable.clone();
         let ledger = Self {
-            removal: Removal::load(store.clone())?,
+            removal: Removal::load(viewable.clone())?,
             store,
             viewable,
             codec,

@@ -9,6 +9,7 @@
 //! Marks belong to one node. The result of a changeset never depends on how far the removal is.
 
 use super::record::{DocumentHead, DocumentRecord, millis};
+use super::transfer::Viewable;
 use super::{Inner, Ledger, LedgerError, Unreadable, layout};
 use crate::resource::Key;
 use crate::store::{Batch, Store, StoreError};
@@ -81,7 +82,7 @@ pub(super) struct Removal {
 }
 
 struct Shared {
-    store: Arc<dyn Store>,
+    store: Arc<Viewable>,
     /// Held by a commit, and for each batch of the removal. Otherwise a batch could delete a document that was written
     /// after it was read.
     turn: Mutex<()>,
@@ -98,7 +99,7 @@ pub(super) struct Turn<'a> {
 
 impl Removal {
     /// Reads the marks of a store.
-    pub(super) fn load(store: Arc<dyn Store>) -> Result<Self, LedgerError> {
+    pub(super) fn load(store: Arc<Viewable>) -> Result<Self, LedgerError> {
         let (mut found, prefix) = (Vec::new(), layout::REMOVALS.as_bytes());
         store.scan(prefix, Some(&layout::end_of(prefix)), &mut |key, value| {
             found.push((key[prefix.len()..].to_vec(), <[u8; 8]>::try_from(value)));
@@ -184,6 +185,8 @@ impl Turn<'_> {
         for at in &marked {
             batch.put(layout::removal(at), index.to_be_bytes());
         }
+        // Readers wait for the marks, so this must not wait while it holds them.
+        shared.store.wait_for_room();
         let mut marks = shared.marks.write();
         shared.store.write(batch)?;
         for at in marked {
@@ -200,6 +203,11 @@ impl Shared {
     fn run(&self) {
         let mut warned = false;
         while !self.stop.load(Relaxed) {
+            // A view would have to keep all removed documents in memory.
+            if self.store.is_viewed() {
+                thread::park_timeout(PAUSE);
+                continue;
+            }
             match self.step() {
                 Ok(true) => warned = false,
                 Ok(false) => thread::park(),
@@ -295,9 +303,8 @@ impl Ledger {
 
     /// Removes dead documents for at most this time, while other writers go on. The thread does the rest, and reports
     /// errors. Blocks.
-    #[cfg(feature = "admin")]
     pub(crate) fn remove_deleted(&self, within: Duration) {
-        let deadline = std::time::Instant::now() + within;
-        while std::time::Instant::now() < deadline && self.removal.shared.step().unwrap_or(false) {}
+        let (shared, started) = (&self.removal.shared, std::time::Instant::now());
+        while started.elapsed() < within && !shared.store.is_viewed() && shared.step().unwrap_or(false) {}
     }
 }

@@ -15,13 +15,13 @@ use super::record::place;
 use super::revisions::ChangeRecord;
 use super::{Ledger, LedgerError, Revision, Unreadable, layout, to_bytes};
 use crate::resource::rollout::Rollout;
-use crate::resource::{FileDigest, Key};
+use crate::resource::FileDigest;
 use crate::store::Batch;
 use pages::{Pages, Records};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::cell::Cell;
-use std::sync::Arc;
+use std::time::Duration;
 use time::OffsetDateTime;
 
 const VERSION: u32 = 1;
@@ -120,6 +120,8 @@ impl Ledger {
     /// Copies the state at one moment, while writers go on. The first line is the position in the log of the cluster at
     /// that moment. `write` returns false to stop.
     pub(crate) fn copy(&self, write: &mut dyn FnMut(&str) -> bool) -> Result<(), LedgerError> {
+        // Most of a large deletion is removed while other writers go on.
+        self.remove_deleted(Duration::MAX);
         let mut inner = self.inner.lock();
         self.settle(&mut inner)?;
         let (state, meta, view) = (self.committed(), inner.meta.clone(), self.viewable.view());
@@ -235,28 +237,6 @@ impl Ledger {
         let mut batch = Batch::new();
         batch.put(layout::POSITION, position);
         Ok(self.store.write(batch)?)
-    }
-
-    /// Notes what the configuration file of this node declares. In a cluster, the other nodes have their own files.
-    pub(crate) fn set_file(
-        &self,
-        declares: Arc<std::collections::BTreeMap<Key, FileDigest>>,
-    ) -> Result<(), LedgerError> {
-        let mut inner = self.inner.lock();
-        let mut batch = Batch::new();
-        super::file::write(&mut batch, &inner.file, &declares);
-        if !batch.is_empty() {
-            batch.put(layout::HAD_FILE, "");
-        }
-        if inner.meta.former_file.take().is_some() {
-            batch.put(layout::META, to_bytes(&inner.meta));
-        }
-        if !batch.is_empty() {
-            self.store.write(batch)?;
-            self.store.sync()?;
-        }
-        inner.file = declares;
-        Ok(())
     }
 }
 

@@ -86,6 +86,7 @@ pub trait Store: Send + Sync + 'static {
     fn sync(&self) -> Result<(), StoreError>;
 
     /// The state of the disk. `None` for a store that has none.
+    #[doc(hidden)]
     fn disk(&self) -> Option<DiskStatus> {
         None
     }
@@ -103,7 +104,8 @@ pub trait Store: Send + Sync + 'static {
     fn close(&self) -> Result<(), StoreError>;
 }
 
-/// The state of a store on disk.
+/// The state of a store on disk, for the metrics of the gateway.
+#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskStatus {

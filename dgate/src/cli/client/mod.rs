@@ -70,8 +70,10 @@ pub(super) enum Command {
     },
     /// Apply files as one change: either all of it, or nothing
     ///
-    /// A file can also be a backup from `dgate export --with-secrets`. Documents that are too large for one change
-    /// follow in batches.
+    /// A file can also be a backup from `dgate export --with-secrets`.
+    ///
+    /// The exception are documents that are too large for one change: they follow the resources in batches. If that is
+    /// interrupted, repeat the command.
     Apply(apply::Apply),
     /// Show what `dgate apply` would change
     Diff(apply::Diff),

@@ -49,11 +49,19 @@ impl Viewable {
         View(self)
     }
 
-    fn note(&self, key: &[u8]) -> Result<(), StoreError> {
-        let mut replaced = self.replaced.lock();
-        self.closed.wait_while(&mut replaced, |now| {
+    pub(in crate::ledger) fn is_viewed(&self) -> bool {
+        self.replaced.lock().is_some()
+    }
+
+    /// Returns when the next batch can be written without waiting for a view.
+    pub(in crate::ledger) fn wait_for_room(&self) {
+        self.closed.wait_while(&mut self.replaced.lock(), |now| {
             now.as_ref().is_some_and(|now| now.bytes > LIMIT)
         });
+    }
+
+    fn note(&self, key: &[u8]) -> Result<(), StoreError> {
+        let mut replaced = self.replaced.lock();
         if let Some(replaced) = &mut *replaced
             && !replaced.records.contains_key(key)
         {
@@ -85,10 +93,13 @@ impl Store for Viewable {
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let prefixes = layout::replicated();
-        for (key, _) in batch.iter() {
-            if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
-                self.note(key)?;
+        let is_replicated = |key: &&[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let keys = batch.iter().map(|(key, _)| key).filter(is_replicated);
+        for (at, key) in keys.enumerate() {
+            if at == 0 {
+                self.wait_for_room();
             }
+            self.note(key)?;
         }
         self.store.write(batch)
     }
