@@ -83,27 +83,23 @@ impl Recover {
 
 /// Refuses a recovery that would create a second working cluster.
 fn check(recovery: &Recovery) -> Result<(), Failure> {
-    for other in &recovery.others {
-        let (id, address) = (other.id, &other.address);
-        match other.condition {
-            Condition::Leads => {
-                let cause = format!("the cluster works, and node {id} at {address} leads it");
-                return Err(failure(
-                    cause,
-                    "nothing was changed; start this node again, and see `dgate cluster status`",
-                ));
-            }
-            Condition::Recovered => {
-                let cause = format!("the cluster was already recovered on node {id} at {address}");
-                return Err(failure(
-                    cause,
-                    "nothing was changed; start this node with an empty storage.path",
-                ));
-            }
-            _ => {}
-        }
+    if recovery.has_majority {
+        return Err(failure(
+            "the cluster works, because a majority of its voters has survived",
+            "nothing was changed; start this node again, and see `dgate cluster status`",
+        ));
     }
-    Ok(())
+    let mut others = recovery.others.iter();
+    match others.find(|other| other.condition == Condition::Recovered) {
+        None => Ok(()),
+        Some(other) => Err(failure(
+            format_args!(
+                "the cluster was already recovered on node {} at {}",
+                other.id, other.address
+            ),
+            "nothing was changed; start this node with an empty storage.path",
+        )),
+    }
 }
 
 fn consequences(recovery: &Recovery) -> String {

@@ -42,13 +42,22 @@ impl Contact {
         }
     }
 
+    /// Whether the node says that it leads a majority.
+    pub(super) fn leads(&self) -> bool {
+        self.with_state().is_some_and(NodeStatus::leads_majority)
+    }
+
     async fn ask(peers: &Peers, address: String, is_seed: bool) -> Self {
         let within = peers.times().answer;
         let answer = match peers.status(&Recipient::any(&address), within).await {
             Ok(status) => Answer::Node(status),
             Err(error @ CallError::Rejected(..)) => {
-                let status = peers.status(&Recipient::foreign(&address), within).await;
-                status.map_or(Answer::Silent(error), Answer::Foreign)
+                match peers.status(&Recipient::foreign(&address), within).await {
+                    Ok(status) if status.has_state() && status.cluster != peers.cluster() => {
+                        Answer::Foreign(status)
+                    }
+                    _ => Answer::Silent(error),
+                }
             }
             Err(error) => Answer::Silent(error),
         };
@@ -136,6 +145,7 @@ impl Cluster {
         for (id, member) in members.nodes() {
             further.extend([member.address.clone(), self.peers.locate(*id, member)]);
         }
+        further.extend(self.suspects());
         further.remove(&self.me.address);
         let contacts = ask_around(&self.config, &self.peers, further).await;
         let mut answering = Vec::new();

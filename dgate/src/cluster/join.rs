@@ -7,7 +7,6 @@ use super::wire::{Change, Changed};
 use crate::store::Batch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +29,7 @@ impl Cluster {
                 searched = Some(Instant::now());
                 self.compare_clusters(&contacts).await;
                 self.name_strangers(&contacts, &mut strangers);
-                self.progress.has_looked.store(true, Relaxed);
+                self.has_looked(contacts.iter().any(Contact::leads));
                 is_known = is_known || self.enter(&contacts).await;
             }
             let hurries = !is_known && !self.machine.has_state() || self.wants_vote();
@@ -68,12 +67,13 @@ impl Cluster {
         matches!(self.control.ledger().storage().0.get(JOINING), Ok(Some(_)))
     }
 
-    /// Whether a member is missing, or this cluster may be a second one.
+    /// Whether a member is missing, this cluster may be a second one, or this node still looks for its leader.
     fn is_unsettled(&self) -> bool {
         let members = self.members();
         members.nodes().count() == 1
             || members.nodes().any(|(id, _)| self.is_unreachable(*id))
-            || self.rival.lock().is_some()
+            || !self.suspects().is_empty()
+            || !self.is_current() && !self.is_removed()
     }
 
     /// Logs the seeds that do not accept this node. The operator must see that mistake even if the cluster works.
@@ -140,9 +140,15 @@ impl Cluster {
         if !matches!(answer, Some(Changed::Done { voter }) if has_state && (voter || !wants_vote)) {
             return false;
         }
-        let mut batch = Batch::new();
-        batch.delete(JOINING);
-        let _ = self.control.ledger().storage().0.write(batch);
+        if wants_vote {
+            let mut batch = Batch::new();
+            batch.delete(JOINING);
+            let _ = self.control.ledger().storage().0.write(batch);
+        }
+        // Until it is ready, a new node would not notice that it was dropped or removed.
+        if self.is_new() {
+            return false;
+        }
         tracing::info!(id = self.id, "this node is a member of the cluster");
         true
     }

@@ -118,7 +118,7 @@ impl Cluster {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return Changed::NotLeader { leader };
         }
-        if !self.has_quorum() {
+        if !self.has_quorum() || self.rival.lock().is_some() {
             return Changed::NoQuorum;
         }
         match timeout(WITHIN + self.patience(), self.make(change)).await {
@@ -171,7 +171,7 @@ impl Cluster {
             Change::Promote { id } if self.votes(id) => Ok(true),
             Change::Promote { id } => {
                 self.admit(id)?;
-                self.is_current(id, known(id)?).await?;
+                self.check_current(id, known(id)?).await?;
                 self.promote(id).await
             }
             Change::Demote { id } => {
@@ -199,7 +199,7 @@ impl Cluster {
                 if !self.votes(id) {
                     return refuse(format!("node {id} has no vote: promote it first"));
                 }
-                self.is_current(id, member).await?;
+                self.check_current(id, member).await?;
                 self.hand_over(&Recipient::member(id, member)).await;
                 // The caller repeats the request, and only the new leader confirms it.
                 Err(Changed::NotLeader { leader: None })
@@ -296,7 +296,7 @@ impl Cluster {
     }
 
     /// Checks that a member runs and has caught up.
-    async fn is_current(&self, id: u64, member: &Member) -> Result<(), Changed> {
+    async fn check_current(&self, id: u64, member: &Member) -> Result<(), Changed> {
         // After a restart of the node, the leader learns its progress only with the next attempt to reach it.
         let deadline = Instant::now() + self.times.answer;
         while !self.has_caught_up(id) && Instant::now() < deadline {

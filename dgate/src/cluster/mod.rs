@@ -68,6 +68,7 @@ pub(crate) use wire::Change;
 
 use crate::config::ClusterConfig;
 use crate::control::Control;
+use crate::resource::State;
 use log::LogStore;
 use machine::Machine;
 use parking_lot::Mutex;
@@ -75,8 +76,8 @@ use peers::Peers;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use times::Times;
 use tls::Trust;
@@ -122,8 +123,8 @@ pub(crate) struct Cluster {
     listing: Mutex<Option<survey::Listing>>,
     /// The last committed entry that another node has reported.
     committed: AtomicU64,
-    /// The state hash of a revision.
-    hash: Mutex<(u64, String)>,
+    /// A state with its hash.
+    hash: Mutex<(Weak<State>, String)>,
     leader_changes: AtomicU64,
     /// Set from the signal that ends the process.
     stopping: AtomicBool,
@@ -163,9 +164,7 @@ impl Cluster {
         let peers = Peers::new(trust, me.clone(), machine.clone(), runtime.clone(), times);
         let log = LogStore::new(id, ledger.clone(), machine.clone());
         let creates = start::check(id, &config, ledger, &machine, &peers).await?;
-        let progress = readiness::Progress::default();
         let is_new = !machine.has_state() || start::replaceable(ledger)?.is_some();
-        progress.is_new.store(is_new, Relaxed);
         let founding = founding::Founding::load(&**ledger.storage().0)?;
         let settings = Arc::new(retention::settings(&config, kept)?);
         let raft = Raft::new(id, settings, peers.clone(), log.clone(), machine.clone()).await;
@@ -190,7 +189,7 @@ impl Cluster {
             rival: Mutex::default(),
             gives_way: tokio::sync::Notify::new(),
             hints: Mutex::default(),
-            progress,
+            progress: readiness::Progress::new(is_new),
             seen: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             receiving: tokio::sync::Mutex::default(),

@@ -6,6 +6,7 @@
 
 use super::{Cluster, host, start};
 use crate::store::Batch;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -13,18 +14,40 @@ use std::time::Duration;
 /// The steps of this node since its start.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// It has never been ready with this storage.
-    pub(super) is_new: AtomicBool,
-    /// It has asked the members and the seeds once.
-    pub(super) has_looked: AtomicBool,
+    is_new: AtomicBool,
+    /// Whether the last search among the members and the seeds has found a leader. `None` before the first one.
+    found_leader: Mutex<Option<bool>>,
     file_is_done: AtomicBool,
     is_current: AtomicBool,
+}
+
+impl Progress {
+    pub(super) fn new(is_new: bool) -> Self {
+        Self {
+            is_new: is_new.into(),
+            ..Self::default()
+        }
+    }
 }
 
 impl Cluster {
     /// Notes that the resources of the configuration file are applied, or rejected.
     pub(crate) fn file_is_done(&self) {
         self.progress.file_is_done.store(true, Relaxed);
+    }
+
+    /// Notes the result of a search for other nodes.
+    pub(super) fn has_looked(&self, found_leader: bool) {
+        *self.progress.found_leader.lock() = Some(found_leader);
+    }
+
+    /// Whether this node has never been ready with this storage.
+    pub(super) fn is_new(&self) -> bool {
+        self.progress.is_new.load(Relaxed)
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.progress.is_current.load(Relaxed)
     }
 
     /// Whether this node has the state of the cluster, however old.
@@ -34,8 +57,7 @@ impl Cluster {
 
     /// Whether a route that this node does not know may exist nevertheless. Takes no lock.
     pub(crate) fn lacks_routes(&self) -> bool {
-        self.progress.is_new.load(Relaxed)
-            || self.control.stale().is_some_and(|stale| stale.serving == 0)
+        self.is_new() || self.control.stale().is_some_and(|stale| stale.serving == 0)
     }
 
     /// Why this node should get no traffic.
@@ -45,7 +67,7 @@ impl Cluster {
                 Some(reason) => format!("waiting for the cluster to form: {reason}"),
                 None => "waiting for the state of the cluster".to_owned(),
             }
-        } else if self.is_cut_off() || !self.progress.is_current.load(Relaxed) {
+        } else if self.is_cut_off() || !self.is_current() {
             "catching up with the cluster".to_owned()
         } else if self.lacks_routes() {
             "this node cannot compile the configuration of the cluster".to_owned()
@@ -57,21 +79,18 @@ impl Cluster {
 
     /// Whether the cluster goes on without this node.
     fn is_cut_off(&self) -> bool {
-        let has_newer = || {
-            let (own, seen) = (self.control.committed().revision(), self.seen.lock());
-            let mut others = seen.values().filter_map(|seen| seen.status.as_ref());
-            others.any(|status| status.applied_revision > own)
-        };
-        self.is_removed() || self.rival.lock().is_some() || self.failure().is_some() && has_newer()
+        let is_left_behind = || self.lag(self.applied_index().unwrap_or(0)) > 0;
+        self.is_removed()
+            || self.rival.lock().is_some()
+            || self.failure().is_some() && is_left_behind()
     }
 
     /// Catches up after the start, and again if this node was dropped and has joined again.
     pub(super) async fn become_current(self: Arc<Self>) {
         let progress = &self.progress;
         loop {
-            let is_current = !self.is_removed()
-                && (progress.is_current.load(Relaxed) || self.has_arrived().await);
-            if is_current && progress.is_new.load(Relaxed) {
+            let is_current = !self.is_removed() && (self.is_current() || self.has_arrived().await);
+            if is_current && self.is_new() {
                 let (store, mut batch) = (self.control.ledger().storage().0.clone(), Batch::new());
                 batch.delete(start::NEW);
                 // If this fails, the node needs a leader after its next start too.
@@ -86,17 +105,17 @@ impl Cluster {
     }
 
     async fn has_arrived(&self) -> bool {
-        let progress = &self.progress;
-        if !self.machine.has_state() || !progress.has_looked.load(Relaxed) {
+        let found = *self.progress.found_leader.lock();
+        let Some(found_leader) = found.filter(|_| self.machine.has_state()) else {
             return false;
-        }
-        if progress.is_new.load(Relaxed) {
-            return progress.file_is_done.load(Relaxed)
+        };
+        if self.is_new() {
+            return self.progress.file_is_done.load(Relaxed)
                 && self.catch_up().await.is_ok()
                 && self
                     .machine
                     .read(|at| at.roster.contains(self.id, &self.me.storage));
         }
-        self.leads() || !self.has_leader() || self.catch_up().await.is_ok()
+        self.leads() || !(found_leader || self.has_leader()) || self.catch_up().await.is_ok()
     }
 }

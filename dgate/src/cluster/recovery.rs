@@ -4,20 +4,21 @@
 //! commits its whole log, because it cannot know which of the last entries were acknowledged. The cluster gets a new id,
 //! so that the storages of the former members cannot mix with it.
 
-use super::discovery::{Answer, ask_around};
+use super::discovery::{Answer, Contact, ask_around};
 use super::log::LogStore;
 use super::machine::Machine;
 use super::peers::Peers;
 use super::times::Times;
 use super::tls::Trust;
 use super::types::{LogEntry, Member, Members, Place};
+use super::wire::NodeStatus;
 use super::{address, random_id, start, types};
 use crate::config::ClusterConfig;
 use crate::control::{Control, Ledger};
 use crate::snapshot::{Compiler, Globals};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{EntryPayload, Vote};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub(crate) struct Recovery {
     /// The number of entries in the log that this node has not applied.
     pub(crate) pending: u64,
     pub(crate) others: Vec<Former>,
+    /// Whether the cluster can work without a recovery, at least once this node runs again.
+    pub(crate) has_majority: bool,
     me: Member,
     last: Place,
     machine: Machine,
@@ -47,10 +50,8 @@ pub(crate) enum Condition {
     Silent,
     /// It runs, and has no changes that this node lacks.
     Runs,
-    /// It runs, and has applied more than this node has in its log.
+    /// It runs, and has applied changes that this node lacks.
     Ahead,
-    /// It leads a majority, so the cluster works.
-    Leads,
     /// It was recovered already.
     Recovered,
 }
@@ -108,13 +109,24 @@ impl Recovery {
             .into_iter()
             .map(|(id, node)| (*id, (node.address.clone(), Condition::Silent)))
             .collect();
-        for contact in ask_around(config, &peers, addresses).await {
+        let contacts = ask_around(config, &peers, addresses).await;
+        let running = contacts.iter().filter_map(Contact::with_state);
+        let running = running
+            .filter(|node| !node.halted && position.roster.contains(node.id, &node.member.storage));
+        let running: BTreeSet<u64> = running.map(|node| node.id).chain([id]).collect();
+        let is_enough =
+            |voters: &BTreeSet<u64>| 2 * voters.intersection(&running).count() > voters.len();
+        let has_majority = contacts.iter().any(Contact::leads)
+            || running.len() > 1 && position.roster.groups().iter().all(is_enough);
+        // The end of this log may never have been committed. The previous release names no term.
+        let is_ahead = |node: &NodeStatus| match node.applied_term {
+            0 => node.applied > applied.index,
+            term => (term, node.applied) > (last.term, last.index),
+        };
+        for contact in contacts {
             let (status, condition) = match &contact.answer {
                 Answer::Node(status) if !status.has_state() => continue,
-                Answer::Node(status) if status.role == "leader" && !status.no_majority => {
-                    (status, Condition::Leads)
-                }
-                Answer::Node(status) if status.applied > last.index => (status, Condition::Ahead),
+                Answer::Node(status) if is_ahead(status) => (status, Condition::Ahead),
                 Answer::Node(status) => (status, Condition::Runs),
                 Answer::Foreign(status) if status.origin.replaces.contains(&position.cluster) => {
                     (status, Condition::Recovered)
@@ -133,6 +145,7 @@ impl Recovery {
             revision: ledger.published().revision(),
             pending: last.index - applied.index,
             others: others.into_iter().map(former).collect(),
+            has_majority,
             me,
             last,
             machine,

@@ -9,6 +9,7 @@ use super::discovery::{Answer, Contact};
 use super::types::{Origin, Work};
 use super::wire::NodeStatus;
 use openraft::{EntryPayload, RaftLogReader};
+use std::collections::BTreeSet;
 
 /// Why the cluster of this node is no longer the valid one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,11 @@ pub(super) enum Rival {
 }
 
 impl Rival {
+    pub(super) fn address(&self) -> &str {
+        let (Self::Older(address) | Self::Recovered(address)) = self;
+        address
+    }
+
     pub(super) fn problem(&self) -> String {
         match self {
             Self::Older(address) => format!(
@@ -27,7 +33,8 @@ impl Rival {
                  has accepted with `dgate export`, and start it with an empty storage.path; or correct cluster.seeds"
             ),
             Self::Recovered(address) => format!(
-                "the cluster was recovered on {address} without this node: start it with an empty storage.path"
+                "the cluster was recovered on {address} without this node: save newer changes with `dgate export`, and \
+                 start it with an empty storage.path"
             ),
         }
     }
@@ -71,56 +78,71 @@ impl<'a> Claim<'a> {
 }
 
 impl Cluster {
+    /// The addresses at which this node or another member has met a rival. They count like seeds, so that all members
+    /// draw the same conclusion.
+    pub(super) fn suspects(&self) -> BTreeSet<String> {
+        let own = self
+            .rival
+            .lock()
+            .as_ref()
+            .map(|rival| rival.address().to_owned());
+        let seen = self.seen.lock();
+        let others = seen
+            .values()
+            .filter_map(|seen| seen.answer()?.rival.clone());
+        others.chain(own).collect()
+    }
+
     /// Judges the other clusters among the contacts.
     pub(super) async fn compare_clusters(&self, contacts: &[Contact]) {
         if !self.machine.has_state() {
             return;
         }
-        let (status, mut rival) = (self.own_status(), None);
-        let own = Claim::of(&status);
-        for Contact {
-            address,
-            is_seed,
-            answer,
-        } in contacts
-        {
-            let Answer::Foreign(status) = answer else {
-                continue;
-            };
-            let other = Claim::of(status);
-            if other.replaces(own) {
-                // A majority that still works is not stopped because somebody has recovered a copy.
-                if !self.has_leader() {
-                    rival = rival.or(Some(Rival::Recovered(address.clone())));
-                }
-            } else if *is_seed
-                // Clusters of releases without a time of creation count as the oldest.
-                && own.origin.created > 0
-                && status.role != "removed"
-                && !own.replaces(other)
-                && other.precedes(own)
-            {
-                rival = Some(Rival::Older(address.clone()));
+        let (own, suspects) = (self.own_status(), self.suspects());
+        let found = contacts.iter().find_map(|contact| match &contact.answer {
+            Answer::Foreign(other) => {
+                let is_named = contact.is_seed || suspects.contains(&contact.address);
+                self.judge(&own, other, &contact.address, is_named)
             }
-        }
+            _ => None,
+        });
+        let is_older = matches!(found, Some(Rival::Older(_)));
         // A rival that has become silent still exists.
-        let is_silent =
-            |contact: &Contact| contact.is_seed && matches!(contact.answer, Answer::Silent(_));
-        let is_older = matches!(rival, Some(Rival::Older(_)));
+        let is_silent = |known: &Rival| {
+            let there = contacts
+                .iter()
+                .find(|contact| contact.address == known.address());
+            there.is_none_or(|contact| matches!(contact.answer, Answer::Silent(_)))
+        };
         {
             let mut known = self.rival.lock();
-            let stays = match &*known {
-                Some(Rival::Older(_)) => contacts.iter().any(is_silent),
-                Some(Rival::Recovered(_)) => !self.has_leader(),
-                None => false,
-            };
-            if rival.is_some() || !stays {
-                *known = rival;
-            }
+            *known = found.or(known.take().filter(is_silent));
         }
         if is_older && self.has_only_files().await {
             self.gives_way.notify_one();
         }
+    }
+
+    /// `is_named`: the configuration leads to this address. Other addresses may belong to anybody by now.
+    fn judge(
+        &self,
+        own: &NodeStatus,
+        other: &NodeStatus,
+        address: &str,
+        is_named: bool,
+    ) -> Option<Rival> {
+        let (ours, theirs) = (Claim::of(own), Claim::of(other));
+        if theirs.replaces(ours) {
+            // A cluster that works is not stopped because somebody has recovered a copy of a member that still runs.
+            let has_left = own
+                .members
+                .contains(&(other.id, other.member.storage.clone()))
+                && self.is_unreachable(other.id);
+            return (has_left || !self.has_leader()).then(|| Rival::Recovered(address.to_owned()));
+        }
+        // Clusters of releases without a time of creation count as the oldest.
+        let is_older = ours.origin.created > 0 && theirs.precedes(ours) && !ours.replaces(theirs);
+        (is_named && is_older && other.role != "removed").then(|| Rival::Older(address.to_owned()))
     }
 
     /// Whether all changes of this cluster came from configuration files, also those that this node has not applied.

@@ -5,6 +5,7 @@ use super::survey::Seen;
 use super::wire::NodeStatus;
 use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Cluster {
@@ -23,12 +24,17 @@ impl Cluster {
         };
         let stale = || self.control.stale().map(|stale| stale.to_string());
         let term = self.raft.metrics().borrow().current_term;
+        let rival = self
+            .rival
+            .lock()
+            .as_ref()
+            .map(|rival| rival.address().to_owned());
         let contacts = self.hints.lock().answering();
         let state = self.control.ledger().committed();
         let state_hash = {
             let mut hash = self.hash.lock();
-            if hash.0 != state.revision() || hash.1.is_empty() {
-                *hash = (state.revision(), state.hash());
+            if !std::ptr::eq(hash.0.as_ptr(), &*state) {
+                *hash = (Arc::downgrade(&state), state.hash());
             }
             hash.1.clone()
         };
@@ -49,6 +55,8 @@ impl Cluster {
             origin: position.origin,
             contacts,
             expect: self.config.expect,
+            applied_term: position.applied.map_or(0, |place| place.term),
+            rival,
             halted: self.is_halted(),
             stopping: self.is_stopping(),
             no_majority: self.lacks_majority(),
@@ -123,11 +131,9 @@ impl Cluster {
             return self.has_quorum() && !self.lacks_majority();
         }
         let lacks_majority = self.lacks_majority();
-        // The previous release does not say whether it has a majority.
         let leads = |status: &NodeStatus| {
-            status.role == "leader"
-                && !status.no_majority
-                && !(status.cluster.is_empty() && lacks_majority)
+            status.leads_majority()
+                || status.role == "leader" && status.cluster.is_empty() && !lacks_majority
         };
         self.seen
             .lock()
@@ -154,7 +160,7 @@ impl Cluster {
     }
 
     /// The number of committed entries after `applied`, as far as this node knows.
-    fn lag(&self, applied: u64) -> u64 {
+    pub(super) fn lag(&self, applied: u64) -> u64 {
         let own = self.applied_index().unwrap_or(0);
         self.committed
             .load(Relaxed)

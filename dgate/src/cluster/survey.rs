@@ -44,7 +44,7 @@ impl Cluster {
     /// The newest listing. The leader stops sending to a removed node, which may miss the entry that removes it.
     fn listing(&self) -> Option<Listing> {
         // The first snapshot can be older than the entry that adds this node.
-        if self.progress.is_new.load(Relaxed) {
+        if self.is_new() {
             return None;
         }
         let own = self.machine.read(|at| Listing {
@@ -172,7 +172,7 @@ impl Cluster {
             }
             // The elections of a removed node would only disturb the members.
             self.raft.runtime_config().elect(!self.is_removed());
-            if !self.is_removed() {
+            if !self.is_removed() && self.rival.lock().is_none() {
                 self.maintain().await;
             }
             tokio::time::sleep(INTERVAL).await;

@@ -313,6 +313,12 @@ pub(crate) struct NodeStatus {
     pub(super) contacts: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) expect: Option<u64>,
+    /// The term of the entry `applied`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) applied_term: u64,
+    /// The address of a cluster that takes precedence.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) rival: Option<String>,
     /// It cannot write its log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) halted: bool,
@@ -327,6 +333,11 @@ pub(crate) struct NodeStatus {
 impl NodeStatus {
     pub(super) fn has_state(&self) -> bool {
         self.role != "new"
+    }
+
+    /// False for the previous release, which does not say whether it has a majority.
+    pub(super) fn leads_majority(&self) -> bool {
+        self.role == "leader" && !self.no_majority && !self.cluster.is_empty()
     }
 }
 

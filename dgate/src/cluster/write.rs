@@ -195,7 +195,7 @@ impl Cluster {
             let leader = self.leader().filter(|(id, _)| *id != self.id);
             return Taken::NotLeader { leader };
         }
-        if !self.has_quorum() {
+        if !self.has_quorum() || self.rival.lock().is_some() {
             return Taken::NoQuorum;
         }
         let (id, work) =

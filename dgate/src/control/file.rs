@@ -152,7 +152,8 @@ impl Control {
             if proposes {
                 outdated.log();
                 let (revision, current) = (applied.revision, outdated.is_current());
-                self.ledger.set_file(declares, FileMark { revision, current })?;
+                self.ledger
+                    .set_file(declares, FileMark { revision, current })?;
                 globals.map_or(Ok(()), |globals| self.compile_with(globals))?;
             }
             return Ok(applied);

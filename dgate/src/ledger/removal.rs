@@ -305,6 +305,9 @@ impl Ledger {
     /// errors. Blocks.
     pub(crate) fn remove_deleted(&self, within: Duration) {
         let (shared, started) = (&self.removal.shared, std::time::Instant::now());
-        while started.elapsed() < within && !shared.store.is_viewed() && shared.step().unwrap_or(false) {}
+        while started.elapsed() < within
+            && !shared.store.is_viewed()
+            && shared.step().unwrap_or(false)
+        {}
     }
 }

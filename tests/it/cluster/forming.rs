@@ -159,8 +159,11 @@ async fn a_second_cluster_that_has_only_its_file_joins_the_older_one() {
 async fn a_second_cluster_that_has_accepted_a_write_keeps_it_and_is_not_ready() {
     let (older, younger) = two_clusters().await;
     change(&younger, "namespace/young", json!({})).await;
+    // This member has no seed that leads to the older cluster.
+    let member = learner(&younger, &free_address()).await;
     let older = older.serve(&[]);
     not_ready(&younger, "an older one answers").await;
+    not_ready(&member, "an older one answers").await;
     assert_eq!(
         ask(&younger, "GET", "namespace/young", None).await.status,
         200

@@ -103,7 +103,18 @@ async fn a_survivor_reports_the_lost_majority_and_becomes_a_cluster_of_one() {
     // An old storage cannot mix with the recovered cluster, and an empty one joins under its old id.
     let second = second.serve(&[]);
     not_ready(&second, "the cluster was recovered").await;
-    let first = without_volume(first).serve(&[]);
+    // Nor do they go on as a second cluster when they have a majority.
+    let first = first.serve(&[]);
+    for old in [&first, &second] {
+        not_ready(old, "the cluster was recovered").await;
+        assert_eq!(
+            ask(old, "PUT", "namespace/beside", Some(json!({})))
+                .await
+                .status,
+            503
+        );
+    }
+    let first = without_volume(first.kill()).serve(&[]);
     has_voters(&third, 2).await;
     ready(&first).await;
     assert_eq!(

@@ -126,6 +126,11 @@ impl Peers {
         &self.0.me
     }
 
+    /// The id of the cluster of this node.
+    pub(super) fn cluster(&self) -> String {
+        self.0.machine.cluster()
+    }
+
     pub(super) fn times(&self) -> Times {
         self.0.times
     }
@@ -283,7 +288,7 @@ impl Peers {
         let mut request = Request::post(format!("http://{}{PREFIX}{name}", to.address))
             .header(RECIPIENT, &to.identity);
         if !to.is_foreign {
-            request = request.header(CLUSTER, self.0.machine.cluster());
+            request = request.header(CLUSTER, self.cluster());
         }
         if let Trust::Secret(secret) = &*self.trust() {
             request = request.header(header::AUTHORIZATION, &**secret);

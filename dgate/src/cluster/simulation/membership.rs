@@ -194,6 +194,31 @@ fn a_dead_learner_is_dropped_and_can_return() {
 }
 
 #[test]
+fn a_node_that_returns_after_all_others_have_moved_is_ready_only_when_it_is_current() {
+    each(4, || async {
+        let (world, clients) = formed(4).await;
+        let late = learner(&world);
+        world.ids().for_each(|id| world.crash(id));
+        for id in world.ids().filter(|id| *id != late) {
+            network::with(|network| network.ips.insert(id, 100 + id));
+            world.start(id);
+        }
+        until("the others", async || {
+            world::nodes().len() == 3 && is_settled(false)
+        })
+        .await;
+        let missed = world::nodes()[0].applied_index();
+        world.start(late);
+        while network::node(late).is_none_or(|node| node.why_not_ready().is_some()) {
+            assert!(now() < Duration::from_secs(120), "never ready");
+            sleep(Duration::from_millis(5)).await;
+        }
+        assert!(network::node(late).unwrap().applied_index() >= missed);
+        clients.finish().await;
+    });
+}
+
+#[test]
 fn a_removed_node_does_not_return_with_its_storage() {
     each(1, || async {
         let (world, clients) = formed(4).await;
