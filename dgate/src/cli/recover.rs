@@ -125,7 +125,7 @@ fn consequences(recovery: &Recovery) -> String {
     }
     for other in others {
         let condition = match other.condition {
-            Condition::Silent => "does not answer, and may have newer changes",
+            Condition::Silent => "its storage cannot be asked, and may have newer changes",
             Condition::Ahead => "runs, and HAS NEWER CHANGES: recover that node instead",
             _ => "runs, and has applied no newer changes",
         };

@@ -125,7 +125,7 @@ impl Cluster {
             }
             _ if has_state => None,
             Some(Changed::Done { .. } | Changed::Unconfirmed) => None,
-            // An election is no problem.
+            // An election ends by itself.
             _ if contacts
                 .iter()
                 .filter_map(Contact::with_state)
@@ -134,7 +134,8 @@ impl Cluster {
                 None
             }
             _ => {
-                Some("this node cannot join, because the cluster has lost its majority".to_owned())
+                Some("this node cannot join, because the cluster has lost its majority: start its voters, or run `dgate cluster \
+                 recover` on a node that has its data".to_owned())
             }
         };
         if !matches!(answer, Some(Changed::Done { voter }) if has_state && (voter || !wants_vote)) {

@@ -115,6 +115,8 @@ pub(crate) struct Cluster {
     progress: readiness::Progress,
     /// The last answer of each node.
     seen: Mutex<HashMap<u64, survey::Seen>>,
+    /// Since when the leader says that it cannot reach this node, and why.
+    unreached_since: Mutex<Option<(tokio::time::Instant, String)>>,
     /// Members change one at a time.
     changing: tokio::sync::Mutex<()>,
     /// Held while a snapshot arrives.
@@ -191,6 +193,7 @@ impl Cluster {
             hints: Mutex::default(),
             progress: readiness::Progress::new(is_new),
             seen: Mutex::default(),
+            unreached_since: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
             receiving: tokio::sync::Mutex::default(),
             listing: Mutex::default(),

@@ -79,10 +79,8 @@ impl Cluster {
 
     /// Whether the cluster goes on without this node.
     fn is_cut_off(&self) -> bool {
-        let is_left_behind = || self.lag(self.applied_index().unwrap_or(0)) > 0;
-        self.is_removed()
-            || self.rival.lock().is_some()
-            || self.failure().is_some() && is_left_behind()
+        let gets_nothing = self.failure().is_some() || self.why_unreached().is_some();
+        !self.belongs() || gets_nothing && self.lag(self.applied_index().unwrap_or(0)) > 0
     }
 
     /// Catches up after the start, and again if this node was dropped and has joined again.

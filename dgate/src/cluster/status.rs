@@ -57,6 +57,11 @@ impl Cluster {
             expect: self.config.expect,
             applied_term: position.applied.map_or(0, |place| place.term),
             rival,
+            unreached: if role == "leader" {
+                self.unreached()
+            } else {
+                Vec::new()
+            },
             halted: self.is_halted(),
             stopping: self.is_stopping(),
             no_majority: self.lacks_majority(),
@@ -106,6 +111,12 @@ impl Cluster {
         let full = self.machine.disk().full();
         full.map(|error| format!("the disk is full: {error}"))
             .or(refused)
+            .or_else(|| {
+                Some(format!(
+                    "the leader cannot reach this node: {}",
+                    self.why_unreached()?
+                ))
+            })
             .or_else(|| self.clock_problem())
     }
 
@@ -147,8 +158,8 @@ impl Cluster {
         let (working, all) = self.voters();
         (self.lacks_majority() && !self.has_leader()).then(|| {
             format!(
-                "changes are refused, because {} of {all} voters are unreachable or have no working disk: start or repair \
-                 them; if they are lost for good, see `dgate cluster recover`",
+                "changes are refused, because {} of {all} voters are unreachable or cannot write: `dgate cluster status` \
+                 says why; only if they are lost for good, see `dgate cluster recover`",
                 all - working
             )
         })
@@ -199,7 +210,10 @@ impl Cluster {
         let (working, all) = self.voters();
         metrics::gauge!("dgate_cluster_voters").set(all as f64);
         metrics::gauge!("dgate_cluster_reachable_voters").set(working as f64);
-        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.has_leader()));
+        metrics::gauge!("dgate_cluster_has_leader").set(u8::from(self.why_no_changes().is_none()));
+        if let Some(expect) = self.config.expect {
+            metrics::gauge!("dgate_cluster_expected_voters").set(expect as f64);
+        }
         metrics::counter!("dgate_cluster_leader_changes_total")
             .absolute(self.leader_changes.load(Relaxed));
         for (certificate, time) in self.peers.trust().expiries() {
@@ -249,7 +263,7 @@ impl Cluster {
 
     /// Why the cluster accepts no changes, as far as this node can tell.
     fn why_no_changes(&self) -> Option<String> {
-        if !self.machine.has_state() || self.is_removed() || self.rival.lock().is_some() {
+        if !self.machine.has_state() || !self.belongs() {
             return self.why_not_ready();
         }
         let election = || (!self.has_leader()).then(|| "the cluster has no leader".to_owned());

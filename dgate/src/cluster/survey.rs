@@ -65,6 +65,11 @@ impl Cluster {
         self.listing().is_some_and(|listing| !listing.is_member)
     }
 
+    /// Whether this node is a member, and its cluster is the valid one.
+    pub(super) fn belongs(&self) -> bool {
+        !self.is_removed() && self.rival.lock().is_none()
+    }
+
     /// Whether the cluster has given this node up for dead, so that it may join again.
     pub(super) fn is_dropped(&self) -> bool {
         self.config.expect.is_some()
@@ -78,6 +83,49 @@ impl Cluster {
             .lock()
             .get(&id)
             .is_some_and(|seen| seen.error.is_some())
+    }
+
+    /// The members that have not answered for several rounds, with the reason.
+    pub(super) fn unreached(&self) -> Vec<(u64, String)> {
+        let seen = self.seen.lock();
+        let lasting = |seen: &Seen| {
+            seen.failing
+                .is_some_and(|since| since.elapsed() > self.lasting())
+        };
+        let unreached = seen.iter().filter(|(_, seen)| lasting(seen));
+        let mut all: Vec<_> = unreached
+            .filter_map(|(id, seen)| Some((*id, seen.error.clone()?)))
+            .collect();
+        all.sort();
+        all
+    }
+
+    /// Why the leader does not reach this node, although this node reaches the leader.
+    pub(super) fn why_unreached(&self) -> Option<String> {
+        let unreached = self.unreached_since.lock().clone();
+        unreached
+            .filter(|(since, _)| since.elapsed() > self.lasting())
+            .map(|(_, reason)| reason)
+    }
+
+    /// The time in which a node that has returned is asked again, with some room.
+    fn lasting(&self) -> Duration {
+        2 * (INTERVAL + self.times.survey)
+    }
+
+    fn note_unreached(&self, seen: &BTreeMap<u64, Seen>) {
+        let mut named = seen
+            .values()
+            .filter_map(Seen::answer)
+            .flat_map(|status| &status.unreached);
+        let reason = named
+            .find(|(id, _)| *id == self.id)
+            .map(|(_, reason)| reason.clone());
+        let mut known = self.unreached_since.lock();
+        let since = known
+            .as_ref()
+            .map_or_else(Instant::now, |(since, _)| *since);
+        *known = reason.map(|reason| (since, reason));
     }
 
     /// Takes note of what another node of this cluster says.
@@ -147,6 +195,7 @@ impl Cluster {
         loop {
             let seen = self.survey(self.times.survey).await;
             log_changes(&before, &seen);
+            self.note_unreached(&seen);
             before = seen;
             let now = self.problem();
             if let Some(reason) = now.as_ref().filter(|_| now != problem) {
@@ -158,7 +207,7 @@ impl Cluster {
             }
             problem = now;
             // One round can fail because the nodes do not start at the same moment.
-            match self.quorum_problem().filter(|_| !self.is_removed()) {
+            match self.quorum_problem().filter(|_| self.belongs()) {
                 Some(reason) => {
                     rounds_without = rounds_without.saturating_add(1);
                     if rounds_without == 2 {
@@ -172,7 +221,7 @@ impl Cluster {
             }
             // The elections of a removed node would only disturb the members.
             self.raft.runtime_config().elect(!self.is_removed());
-            if !self.is_removed() && self.rival.lock().is_none() {
+            if self.belongs() {
                 self.maintain().await;
             }
             tokio::time::sleep(INTERVAL).await;

@@ -319,6 +319,9 @@ pub(crate) struct NodeStatus {
     /// The address of a cluster that takes precedence.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) rival: Option<String>,
+    /// The members that it has not reached for a while, with the reason. Only a leader names them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) unreached: Vec<(u64, String)>,
     /// It cannot write its log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) halted: bool,

@@ -93,7 +93,7 @@ impl Cluster {
 
     /// Whether this node applies new entries of the log.
     fn follows(&self) -> bool {
-        !self.is_removed() && !self.is_halted() && self.rival.lock().is_none()
+        self.belongs() && !self.is_halted()
     }
 
     pub(super) async fn propose(&self, entry: Entry) -> Result<Applied, Rejection> {

@@ -105,7 +105,9 @@ impl Control {
             let items = items_for(&current);
             let former = self.ledger.former_file();
             let mut outdated = match log {
-                Some(_) if former.is_none() => self.outdated(&current, &items)?,
+                Some(_) if former.is_none() => {
+                    self.outdated(&current, &items, globals.is_none() && !dry_run)?
+                }
                 _ => Outdated::default(),
             };
             let (ops, dropped) = match &former {

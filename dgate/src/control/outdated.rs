@@ -1,9 +1,10 @@
 //! Keeps an outdated configuration file of one node from undoing what newer files have changed in the cluster.
 //!
 //! Files have no age, so the history decides. A file may write any value that no file has declared before. It may
-//! restore a replaced value only if the previous file of the same node had the present value, and arrived after the
-//! replacement. That is true for a revert that is deployed to the members, and not for a new or a late node. A missing
-//! resource counts as a value too.
+//! restore a replaced value only if the previous file of the same node had the present value, and the node was running
+//! after the replacement. That is true for a revert that is deployed to the members, and not for a new or a late node.
+//! A missing resource counts as a value too. To restore a removed consumer or secret, the previous file must have arrived
+//! after the removal.
 //!
 //! The proposing node decides, and the entry has only the result. Nodes of every release therefore apply it alike.
 
@@ -51,17 +52,25 @@ pub(super) struct Outdated {
 struct Previous {
     listed: Arc<BTreeMap<Key, FileDigest>>,
     mark: FileMark,
+    /// The last revision that this node had while it ran with that file.
+    witnessed: u64,
 }
 
 impl Previous {
-    /// Whether the file arrived after this revision.
+    /// Whether the file was in effect after this revision.
     fn follows(&self, revision: u64) -> bool {
-        revision <= self.mark.revision
+        revision <= self.mark.revision.max(self.witnessed)
     }
 
     /// The parts of a declaration that would restore a replaced value without being a revert.
     fn judge(&self, item: &Item, present: Option<&FileDigest>, history: &Declarations) -> Parts {
         let listed = self.listed.get(&item.key);
+        let gives_access =
+            present.is_none() && matches!(item.key.kind, Kind::Consumer | Kind::Secret);
+        let follows = |revision: u64| match gives_access {
+            true => revision <= self.mark.revision,
+            false => self.follows(revision),
+        };
         let outdated = |same: fn(&FileDigest, &FileDigest) -> bool| {
             let had_present = match (listed, present) {
                 (Some(listed), Some(present)) => same(listed, present),
@@ -72,7 +81,7 @@ impl Previous {
             let mut earlier = history.digests.iter().rev();
             let replaced = earlier.find(|(_, digest)| same(digest, &item.digest));
             !present.is_some_and(|present| same(present, &item.digest))
-                && replaced.is_some_and(|(revision, _)| !(had_present && self.follows(*revision)))
+                && replaced.is_some_and(|(revision, _)| !(had_present && follows(*revision)))
         };
         Parts {
             fields: outdated(|a, b| a.fields == b.fields),
@@ -87,10 +96,15 @@ impl Control {
         &self,
         current: &State,
         items: &[Item],
+        is_start: bool,
     ) -> Result<Outdated, LedgerError> {
         let previous = Previous {
             listed: self.ledger.file(),
             mark: self.ledger.file_mark()?,
+            witnessed: match is_start {
+                true => self.ledger.revision_at_start(),
+                false => current.revision(),
+            },
         };
         let present = |key: &Key| current.get(key).and_then(|stored| stored.file.as_ref());
         let declared: BTreeSet<_> = items.iter().map(|item| &item.key).collect();
@@ -260,8 +274,8 @@ impl Outdated {
             resources = self.named.len(),
             named = named.join(", "),
             "the configuration file of this node is older than the state of the cluster, so these resources were not \
-             restored or deleted: give this node the current file; to revert, deploy the older file to a node with the \
-             current one, or use the Admin API"
+             restored or deleted: give this node the current file; if this file is the right one, apply it with `dgate \
+             apply -f`"
         );
     }
 }

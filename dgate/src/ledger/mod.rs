@@ -65,6 +65,7 @@ pub struct Ledger {
     codec: Codec,
     /// Number of stored revisions.
     history: u64,
+    revision_at_start: u64,
     inner: Mutex<Inner>,
     removal: Removal,
     /// Set once in a cluster.
@@ -167,6 +168,7 @@ impl Ledger {
             viewable,
             codec,
             history: history.max(1),
+            revision_at_start: meta.revision,
             inner: Mutex::new(Inner {
                 meta,
                 file: Arc::default(),
@@ -287,6 +289,11 @@ impl Ledger {
             }
             Ok(())
         })
+    }
+
+    /// The revision that the store had when it was opened.
+    pub(crate) fn revision_at_start(&self) -> u64 {
+        self.revision_at_start
     }
 
     /// The durable state.

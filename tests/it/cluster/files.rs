@@ -197,6 +197,30 @@ async fn a_node_that_has_missed_deployments_undoes_none_of_them() {
 }
 
 #[tokio::test]
+async fn a_file_that_a_canary_has_tried_and_reverted_can_be_deployed_to_the_members() {
+    let (member, canary) = pair(version(1)).await;
+    declare(&canary, version(2)).await;
+    declare(&canary, version(1)).await;
+    assert_version(&member, 1).await;
+    declare(&member, version(2)).await;
+    assert_version(&canary, 2).await;
+}
+
+#[tokio::test]
+async fn a_running_member_with_a_skipped_file_restores_no_consumer() {
+    let with = |names: &[&str]| json!({"consumers": names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>()});
+    let (a, b) = pair(with(&["ann"])).await;
+    declare(&a, with(&["ann", "bob"])).await;
+    declare(&a, with(&["ann"])).await;
+    declare(&b, with(&["ann", "bob"])).await;
+    b.wait_for_line(WARNING);
+    assert_eq!(
+        ask(&b, "GET", "consumer/default/bob", None).await.status,
+        404
+    );
+}
+
+#[tokio::test]
 async fn a_revert_works_in_any_order_of_nodes() {
     let (a, b) = pair(version(1)).await;
     for (n, order) in [

@@ -163,6 +163,27 @@ fn a_leader_gives_way_whichever_write_or_sync_fails() {
 }
 
 #[test]
+fn a_node_that_the_leader_cannot_reach_says_so_and_is_not_ready() {
+    scheduler::run(0, async {
+        let world = World::sharing_a_file(4);
+        world.heal();
+        let is_ready = |id| network::node(id).is_some_and(|node| node.why_not_ready().is_none());
+        until("all nodes", async || world.ids().all(is_ready)).await;
+        let clients = Clients::start(world.clone(), None).await;
+        // The answers to its own messages still arrive.
+        network::with(|network| network.deaf = Some(4));
+        until("the reason", async || {
+            let reason = network::node(4).unwrap().why_not_ready();
+            reason.is_some_and(|reason| reason.contains("the leader cannot reach this node"))
+        })
+        .await;
+        world.heal();
+        until("the return", async || is_ready(4)).await;
+        clients.finish().await;
+    });
+}
+
+#[test]
 fn a_leader_that_was_just_cut_off_refuses_a_configuration_change() {
     scheduler::run(0, async {
         let world = World::new(3).await;

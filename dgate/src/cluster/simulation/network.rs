@@ -21,6 +21,8 @@ pub(super) struct Network {
     pub(super) ips: BTreeMap<u64, u64>,
     /// DNS lists only the nodes that run.
     pub(super) hides_stopped: bool,
+    /// This node accepts no connections.
+    pub(super) deaf: Option<u64>,
     /// No message gets from the first node to the second.
     pub(super) cut: BTreeSet<(u64, u64)>,
     /// This percentage of messages is lost, and as many are up to three seconds late.
@@ -84,6 +86,7 @@ pub(in crate::cluster) async fn exchange(
     let to = machines
         .into_iter()
         .find(|id| self::address(*id) == address);
+    let to = to.filter(|id| with(|network| network.deaf != Some(*id)));
     let lost = |error: io::Error| CallError::Lost(address.to_owned(), error);
     let (head, body) = request.into_parts();
     let body = wire::collect(body).await.map_err(lost)?;

@@ -224,7 +224,9 @@ impl World {
 
     /// Ends all faults.
     pub(super) fn heal(&self) {
-        network::with(|network| (network.cut, network.loss) = (BTreeSet::new(), 0));
+        network::with(|network| {
+            (network.cut, network.loss, network.deaf) = (BTreeSet::new(), 0, None)
+        });
         for id in self.ids() {
             if self.disk(id).fails_after.lock().is_some() {
                 self.crash(id);

@@ -93,7 +93,7 @@ impl Spool {
         self.kept.store(kept, Relaxed);
     }
 
-    /// Reads the lines. The iterator is no owner: it fails when the file is gone.
+    /// Reads the lines. The iterator does not own the file: it fails when the file is gone.
     pub(in crate::cluster) fn lines(
         self: &Arc<Self>,
     ) -> impl Iterator<Item = io::Result<String>> + Send + use<> {
