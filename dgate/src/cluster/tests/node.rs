@@ -73,8 +73,7 @@ impl Store for Faulty {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         self.operate()?;
         let mut left = self.full_after.lock();
-        if std::mem::replace(&mut *left, None).inspect(|now| *left = now.checked_sub(1)) == Some(0)
-        {
+        if left.take().inspect(|now| *left = now.checked_sub(1)) == Some(0) {
             let (path, free, needed) = ("disk".into(), 0, 1);
             return Err(StoreError::Full { path, free, needed });
         }

@@ -24,7 +24,8 @@ mod open;
 mod pages;
 mod record;
 mod recover;
-#[cfg(all(test, feature = "cli"))]
+#[cfg(test)]
+#[cfg(feature = "cli")]
 mod recovery_tests;
 mod running;
 mod space;
