@@ -286,15 +286,12 @@ fn filled(dir: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
 #[test]
 fn never_returns_damaged_data() {
     // For damage at any position, the store opens with all entries or does not open.
-    let used = {
-        let dir = tempfile::tempdir().unwrap();
-        let (_, bytes) = filled(&dir);
-        bytes.iter().rposition(|byte| *byte != 0).unwrap()
-    };
     let mut refused = 0;
     for part in 0..12 {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut bytes) = filled(&dir);
+        // The size of the log differs from run to run.
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         bytes[used * part / 12 + 40] ^= 0x10;
         fs::write(&log, &bytes).unwrap();
         match SledStore::open(dir.path(), Duration::from_secs(30)) {
