@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install nextest
+verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install browser nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -161,6 +161,14 @@ install:
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
+
+# Lint and run the tests with Chromium and an OpenID provider
+[group('verify')]
+browser:
+    cargo build --locked -p dgate --bin dgate
+    npm --prefix tests/browser ci --no-audit --no-fund --ignore-scripts
+    npm --prefix tests/browser run lint
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/browser test
 
 # Run all tests with the limits of CI
 [group('verify')]

@@ -52,6 +52,8 @@ pub mod admin;
 pub mod server;
 
 #[cfg(feature = "cli")]
+mod acme;
+#[cfg(feature = "cli")]
 pub mod cli;
 #[cfg(feature = "cluster")]
 mod cluster;

@@ -14,6 +14,7 @@ use dgate_plugin_ip_restriction::IpRestriction;
 use dgate_plugin_jwt::Jwt;
 use dgate_plugin_key_auth::KeyAuth;
 use dgate_plugin_mock::Mock;
+use dgate_plugin_oidc::Oidc;
 use dgate_plugin_rate_limit::RateLimitLayer;
 use dgate_plugin_redirect::Redirect;
 use dgate_plugin_request_id::RequestId;
@@ -33,6 +34,7 @@ pub(crate) fn built_in() -> Registry {
         .add::<BasicAuth>()
         .add::<Jwt>()
         .add::<HmacAuth>()
+        .add::<Oidc>()
         .add::<ForwardAuth>()
         .add::<Acl>()
         .add::<Csrf>()

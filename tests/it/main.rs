@@ -7,6 +7,7 @@ mod ambiguous;
 mod applications;
 mod authentication;
 mod builder;
+mod certificates;
 mod chaos;
 mod cli;
 mod cluster;

@@ -59,7 +59,11 @@ pub(super) async fn render(Call { shared, .. }: Call) -> Answer {
                 metrics::counter!("dgate_log_lines_dropped_total").absolute(lines);
             }
             rollout_metrics::register();
-            handle.render() + &rollout_metrics::gauges(&shared.gateway.control().state())
+            let text =
+                handle.render() + &rollout_metrics::gauges(&shared.gateway.control().state());
+            #[cfg(feature = "tls")]
+            let text = text + &super::certificates::gauges(&shared.gateway);
+            text
         }
         None => "# this program uses its own metrics recorder\n".to_owned(),
     };

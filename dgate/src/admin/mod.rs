@@ -6,6 +6,8 @@ mod audit;
 mod auth;
 mod blocking;
 mod call;
+#[cfg(feature = "tls")]
+mod certificates;
 mod endpoint;
 pub(crate) mod endpoints;
 mod listener;

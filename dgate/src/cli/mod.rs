@@ -17,6 +17,7 @@ use crate::config::ConfigError;
 use crate::gateway::StartError;
 use crate::start::{Builder, in_thread};
 use clap::{CommandFactory, Parser, Subcommand, ValueHint};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -37,6 +38,8 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run the gateway
+    ///
+    /// For an application behind HTTPS: dgate serve --domain app.example.com --upstream 127.0.0.1:3000
     ///
     /// The configuration file is the first of: --config, $DGATE_CONFIG, ./dgate.{yaml,yml,json,toml},
     /// /etc/dgate/dgate.yaml. Variables such as DGATE_PROXY__LISTEN=0.0.0.0:80 override its fields.
@@ -107,6 +110,19 @@ struct Serve {
     /// Add example routes and modules in the namespace `demo`, and an echo upstream in this process; nothing is stored
     #[arg(long)]
     demo: bool,
+    /// Serve this host name over HTTPS on port 443, with a certificate from Let's Encrypt, whose terms you accept; port 80
+    /// redirects. NAME:PORT sets another port. Can be repeated
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "upstream",
+        conflicts_with = "demo",
+        value_delimiter = ','
+    )]
+    domain: Vec<String>,
+    /// The application that gets the requests for --domain: a URL, HOST:PORT, or a port on this machine
+    #[arg(long, value_name = "URL", requires = "domain", conflicts_with = "demo")]
+    upstream: Option<String>,
 }
 
 impl Builder {
@@ -133,7 +149,16 @@ pub fn run() -> ExitCode {
 
 fn run_with(program: Builder) -> ExitCode {
     match Cli::parse().command {
-        Command::Serve(Serve { file, demo }) => {
+        Command::Serve(Serve {
+            file,
+            demo,
+            domain,
+            upstream,
+        }) => {
+            let program = match upstream {
+                Some(upstream) => program.site(domain, upstream),
+                None => program,
+            };
             let served = tokio::runtime::Builder::new_current_thread()
                 .build()
                 .map_err(StartError::io("start the runtime"))
@@ -189,9 +214,20 @@ fn refused(error: &StartError) -> ExitCode {
             ExitCode::from(INVALID)
         }
         other => {
-            let taken = matches!(other, StartError::Io { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse);
-            let hint = "another process uses the address: stop it, or set another one in proxy.listen or admin.listen (DGATE_PROXY__LISTEN, DGATE_ADMIN__LISTEN)";
-            complain(&other.to_string(), taken.then_some(hint));
+            let hint = match other {
+                StartError::Io { source, .. } if source.kind() == ErrorKind::AddrInUse => Some(
+                    "another process uses the address: stop it, or set another one in proxy.listen, proxy.tls.listen or admin.listen (DGATE_PROXY__LISTEN, DGATE_PROXY__TLS__LISTEN, DGATE_ADMIN__LISTEN)",
+                ),
+                StartError::Io { what, source }
+                    if what == "start" && source.kind() == ErrorKind::PermissionDenied =>
+                {
+                    Some(
+                        "ports below 1024 need a privilege: `sudo setcap cap_net_bind_service=+ep $(which dgate)` grants it; for a trial, choose a higher port, as in --domain localhost:8443",
+                    )
+                }
+                _ => None,
+            };
+            complain(&other.to_string(), hint);
             ExitCode::FAILURE
         }
     }

@@ -169,6 +169,19 @@ impl Cluster {
         futures_util::future::join_all(asked).await
     }
 
+    /// Returns when all members that respond have applied what this node has.
+    pub(super) async fn spread(&self) {
+        let own = self.own_status().applied;
+        loop {
+            let seen = self.survey(self.times.report).await;
+            let mut answers = seen.values().filter_map(PeerView::answer);
+            if answers.all(|status| status.applied >= own) {
+                return;
+            }
+            tokio::time::sleep(INTERVAL / 10).await;
+        }
+    }
+
     /// Asks all other members for their status.
     pub(super) async fn survey(&self, within: Duration) -> BTreeMap<u64, PeerView> {
         let members = self.members();

@@ -54,6 +54,11 @@ impl Log for ClusterLog {
         self.wait(async move { cluster.catch_up().await })
     }
 
+    fn spread(&self) {
+        let cluster = self.0.cluster();
+        let _ = self.wait(async move { Ok(timeout(2 * READ, cluster.spread()).await) });
+    }
+
     fn has_state(&self) -> bool {
         self.0.cluster().has_state()
     }

@@ -40,6 +40,15 @@ impl Config {
 
     fn check_tls(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
         let Some(tls) = &self.proxy.tls else { return };
+        match &tls.acme {
+            Some(acme) => acme.check(self, node, errors),
+            // In YAML, `acme:` alone looks as if it turned the feature on.
+            None if node.at("/proxy/tls/acme").is_some() => {
+                let detail = "`acme` is empty: write `acme: {}` for the defaults, or remove it";
+                errors.push(node.diagnose("/proxy/tls/acme", detail));
+            }
+            None => {}
+        }
         match (&tls.cert_file, &tls.key_file) {
             (Some(_), None) => {
                 errors

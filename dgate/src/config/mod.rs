@@ -25,6 +25,7 @@ use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+mod acme;
 mod admin;
 #[cfg(feature = "admin")]
 mod cautions;
@@ -52,6 +53,7 @@ pub use crate::input::{
     Diagnostic, Format, Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, PluginUse, Span, Value, Within, join,
     parse, schema_of, steps, typed, typed_at, validate_at,
 };
+pub use acme::{AcmeConfig, DnsHook, ExternalAccount};
 pub use admin::{
     AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, AdminUser, Jwt, JwtAlgorithm, SecretText,
 };
@@ -61,6 +63,7 @@ pub use environment::Environment;
 pub(crate) use environment::escape_variables;
 pub use files::Files;
 pub(crate) use files::{place_in, read_source};
+pub(crate) use load::load_with_defaults;
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
@@ -343,6 +346,12 @@ fn headers_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+impl ProxyConfig {
+    pub(crate) fn acme(&self) -> Option<&AcmeConfig> {
+        self.tls.as_ref()?.acme.as_ref()
+    }
+}
+
 impl Default for ProxyConfig {
     fn default() -> Self {
         Self {
@@ -386,6 +395,9 @@ pub struct ProxyTlsConfig {
     /// trusts it.
     #[serde(default)]
     pub self_signed: bool,
+    /// Gets and renews certificates for the names of domains and routes. `{}` uses Let's Encrypt, and accepts its terms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme: Option<AcmeConfig>,
 }
 
 /// Limits for clients. `none` removes a limit where that is possible.

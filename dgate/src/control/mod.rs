@@ -34,6 +34,7 @@ pub use crate::ledger::{
 pub(crate) use crate::ledger::{DocumentPage, DocumentQuery, PAGE_BYTES, StoredDocument};
 #[cfg(feature = "js")]
 pub(crate) use modules::ModuleStores;
+pub(crate) use plugins::PluginRecords;
 #[cfg(feature = "admin")]
 pub(crate) use rollout::AllFigures;
 pub use stale::Stale;
@@ -184,7 +185,7 @@ impl Control {
     /// Opens a ledger without serving its state. The configuration file can then repair the state before
     /// [`Self::serve_stored`] is called.
     pub(crate) fn unserved(mut compiler: Compiler, ledger: Arc<Ledger>) -> Self {
-        compiler.plugin_host.records = Some(Arc::new(plugins::PluginRecords(ledger.clone())));
+        compiler.plugin_host.records = Some(Arc::new(PluginRecords(ledger.clone())));
         let nothing = Arc::new(Snapshot::default());
         Self {
             registry: compiler.registry().clone(),

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
 /// The records in a ledger.
-pub(super) struct PluginRecords(pub(super) Arc<Ledger>);
+pub(crate) struct PluginRecords(pub(crate) Arc<Ledger>);
 
 impl PluginRecords {
     fn write(&self, change: ChangeSet) -> Result<(), Rejection> {
@@ -50,6 +50,12 @@ impl RecordStore for PluginRecords {
 
     fn watch(&self, plugin: &'static str, watcher: Weak<RecordWatcher>) -> Result<(), BoxError> {
         Ok(self.0.watch_plugin_records(plugin, watcher)?)
+    }
+
+    fn key(&self, plugin: &str, purpose: &[u8]) -> [u8; 32] {
+        self.0
+            .committed()
+            .derive_key(&[b"plugin", plugin.as_bytes(), purpose])
     }
 }
 

@@ -46,11 +46,13 @@ pub(super) fn check(
     req: &Request,
     host: &str,
     https: &Https,
+    stays_plain: impl FnOnce() -> bool,
 ) -> Result<Option<Pipeline>, Error> {
     let tls = ctx.client().tls.is_some();
     if access.redirect_https
         && !tls
         && !came_by_https(req)
+        && !stays_plain()
         && let Ok(location) = HeaderValue::from_str(&location(host, https, req))
     {
         return Ok(Some(Pipeline::of(Redirect(location))));

@@ -71,6 +71,12 @@ impl Server {
         #[cfg(feature = "tls")]
         let on_80 =
             (listen.iter()).any(|one| one.tls.is_none() && one.address.socket_addr().port() == 80);
+        #[cfg(feature = "tls")]
+        for one in &listen {
+            if let Some(crate::server::Tls::Domains(default)) = &one.tls {
+                let _ = gateway.0.edge.default_certificate.set(default.clone());
+            }
+        }
         let server =
             Self::open(gateway, listen, workers, inherited).map_err(StartError::io("start"))?;
         #[cfg(feature = "tls")]
@@ -99,7 +105,26 @@ impl Host for DGate {
 
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
-        self.control().snapshot().load().handshake(name, default)
+        #[cfg(feature = "cli")]
+        let automatic =
+            (self.0.edge.acme.load().as_ref()).and_then(|acme| acme.find(name, default));
+        #[cfg(not(feature = "cli"))]
+        let automatic = None;
+        let snapshot = self.control().snapshot().load();
+        snapshot.handshake_with(name, automatic.as_ref(), default)
+    }
+
+    #[cfg(feature = "cli")]
+    fn challenge(&self, name: &str, protocol: &[u8]) -> Option<Arc<rustls::ServerConfig>> {
+        (protocol == crate::acme::ALPN).then(|| self.acme()?.tls_challenge(name))?
+    }
+}
+
+#[cfg(feature = "tls")]
+impl DGate {
+    /// The certificate of the listeners for names without their own.
+    pub(crate) fn default_certificate(&self) -> Option<Served> {
+        self.0.edge.default_certificate.get()?.get()
     }
 }
 

@@ -7,6 +7,8 @@
 //! ```
 
 mod access;
+#[cfg(feature = "cli")]
+mod certificates;
 mod client_ip;
 mod declared;
 mod error;
@@ -63,6 +65,11 @@ struct Edge {
     snapshot: Current,
     /// The target port of `redirect_https`.
     https: access::Https,
+    #[cfg(feature = "cli")]
+    acme: arc_swap::ArcSwapOption<crate::acme::Acme>,
+    /// The default certificate of the listeners, for its metric.
+    #[cfg(feature = "tls")]
+    default_certificate: std::sync::OnceLock<crate::server::DefaultCertificate>,
     /// Set once if this gateway is part of a cluster.
     #[cfg(feature = "cluster")]
     node: std::sync::OnceLock<Arc<crate::cluster::Node>>,
@@ -74,6 +81,10 @@ impl DGate {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
             https: access::Https::default(),
+            #[cfg(feature = "cli")]
+            acme: arc_swap::ArcSwapOption::empty(),
+            #[cfg(feature = "tls")]
+            default_certificate: std::sync::OnceLock::new(),
             #[cfg(feature = "cluster")]
             node: std::sync::OnceLock::new(),
         });
@@ -152,6 +163,10 @@ impl DGate {
                     ctx.vars().insert(tunnels.clone());
                 }
                 match &self.0.layered {
+                    #[cfg(feature = "cli")]
+                    _ if let Some(challenge) = edge.challenge(&req) => {
+                        Ok(challenge.answer_in(ctx, req))
+                    }
                     Some(layered) => {
                         add_connect_info(&ctx, &mut req);
                         catch_panic(|| layered.answer_in(ctx, req))
@@ -245,8 +260,12 @@ impl Edge {
         ctx.set_max_body(max_body.unwrap_or(u64::MAX));
         let host = host.and_then(|h| h.to_str().ok()).unwrap_or("");
         let site = snapshot.site(host);
+        #[cfg(feature = "cli")]
+        let stays_plain = || self.is_challenge(req);
+        #[cfg(not(feature = "cli"))]
+        let stays_plain = || false;
         if let Some(access) = site.and_then(Site::access)
-            && let Some(redirect) = access::check(access, ctx, req, host, &self.https)?
+            && let Some(redirect) = access::check(access, ctx, req, host, &self.https, stays_plain)?
         {
             return Ok(redirect);
         }

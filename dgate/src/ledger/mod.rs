@@ -25,6 +25,8 @@ mod rejection;
 mod removal;
 mod revisions;
 pub(crate) mod rollouts;
+#[cfg(feature = "seal")]
+pub(crate) mod sealed_records;
 mod sources;
 mod sweep;
 mod transfer;
@@ -117,6 +119,9 @@ pub(crate) trait Log: Send + Sync {
 
     /// Returns when this node has applied all acknowledged changes of the cluster. Blocks.
     fn catch_up(&self) -> Result<(), Rejection>;
+
+    /// Returns when all nodes that respond have applied what this node has, or after some seconds. Blocks.
+    fn spread(&self);
 
     /// Whether this node has the state of the cluster, however old.
     fn has_state(&self) -> bool;

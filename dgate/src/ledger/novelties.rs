@@ -23,6 +23,7 @@ pub(super) fn needs_routing(spec: &Spec) -> bool {
                 || service.urls.iter().any(|endpoint| endpoint.url().starts_with("unix:"))
                 || service.plugins.iter().any(is_new)
         }
+        Spec::Domain(_) => has_field(&["acme"]),
         Spec::Namespace(namespace) => namespace.plugins.iter().any(is_new),
         Spec::Consumer(consumer) => consumer.credentials.iter().flatten().any(|credential| {
             let is_known = |hash: &String| hash.starts_with("$argon2") || hash.starts_with("$2");
@@ -35,7 +36,7 @@ pub(super) fn needs_routing(spec: &Spec) -> bool {
 fn is_new(plugin: &PluginUse) -> bool {
     let has = |field: &str| plugin.config.get(field).is_some();
     match &*plugin.name {
-        "csrf" | "error-pages" | "files" | "forward-auth" | "hmac-auth" => true,
+        "csrf" | "error-pages" | "files" | "forward-auth" | "hmac-auth" | "oidc" => true,
         "mock" | "redirect" | "request-transform" | "response-transform" => {
             ["placeholders", "keep", "errors"].into_iter().any(has)
         }

@@ -28,7 +28,7 @@ impl Ledger {
         id: &str,
     ) -> Result<Option<Record>, LedgerError> {
         let stored = self.document(&Key::document(PLUGIN_RECORDS, plugin, id))?;
-        Ok(stored.as_ref().map(record_of))
+        Ok(stored.map(|stored| self.record_of(stored)))
     }
 
     /// Sends all records of a plugin to a watcher, and from then on their changes.
@@ -71,6 +71,14 @@ impl Ledger {
         Ok(())
     }
 
+    fn record_of(&self, mut stored: StoredDocument) -> Record {
+        #[cfg(feature = "seal")]
+        self.reveal(&mut stored);
+        let document = stored.document();
+        let expires_at = document.expires_at.map(Into::into);
+        Record::new(&document.id, document.data, expires_at)
+    }
+
     fn all_records(&self, plugin: &str) -> Result<RecordEvent, LedgerError> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
@@ -82,7 +90,7 @@ impl Ledger {
                 limit: usize::MAX,
                 except: None,
             })?;
-            all.extend(page.items.iter().map(record_of));
+            all.extend(page.items.into_iter().map(|stored| self.record_of(stored)));
             after = page.next;
             if after.is_none() {
                 return Ok(RecordEvent::All(all));
@@ -102,10 +110,4 @@ fn send(plugin: &str, watcher: &Weak<RecordWatcher>, event: &RecordEvent) {
             "a plugin failed at an event of its records"
         );
     }
-}
-
-fn record_of(stored: &StoredDocument) -> Record {
-    let document = stored.document();
-    let expires_at = document.expires_at.map(Into::into);
-    Record::new(&document.id, document.data, expires_at)
 }

@@ -118,6 +118,8 @@ impl<'a> Writes<'a> {
         }
         let (stored, lives) = self.writable(&key)?;
         let data = document.data.to_string();
+        #[cfg(feature = "seal")]
+        let data = super::sealed_records::seal(self.state, &key, data);
         let same = lives.as_ref().is_some_and(|known| {
             let expires = document.expires_at;
             known.data == data && (expires.is_none() || expires == known.head.expires_at)

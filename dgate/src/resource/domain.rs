@@ -36,6 +36,10 @@ pub struct Domain {
     #[serde(default, skip_serializing)]
     #[schemars(extend("writeOnly" = true))]
     pub key: Option<String>,
+    /// Whether `proxy.tls.acme` orders certificates for its names, if it has no `cert`.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    #[schemars(extend("default" = true))]
+    pub acme: bool,
     /// Asks clients for a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtls: Option<Mtls>,
@@ -81,6 +85,7 @@ impl fmt::Debug for Domain {
             .field("priority", &self.priority)
             .field("cert", &self.cert)
             .field("key", &self.key.as_ref().map(|_| "…"))
+            .field("acme", &self.acme)
             .field("mtls", &self.mtls)
             .field("redirect_https", &self.redirect_https)
             .field("tags", &self.tags)

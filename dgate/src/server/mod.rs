@@ -79,6 +79,15 @@ pub(crate) trait Host: Clone + Send + Sync + 'static {
     /// Chooses the certificate for a server name.
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake>;
+    /// The configuration for a handshake in which a certificate authority checks a name, by the client's first protocol.
+    #[cfg(feature = "tls")]
+    fn challenge(
+        &self,
+        _name: &str,
+        _protocol: &[u8],
+    ) -> Option<std::sync::Arc<rustls::ServerConfig>> {
+        None
+    }
 }
 
 /// An address and its protocol.

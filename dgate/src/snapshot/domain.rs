@@ -20,8 +20,8 @@ use crate::resource::pattern::host::{Kind, plain};
 
 /// All domain patterns of a snapshot.
 ///
-/// A lookup costs one hash for the exact hosts of each priority, and a scan of the wildcards and regexes of that
-/// priority. It allocates only if the host has upper-case letters.
+/// For each priority, a lookup costs one hash for the exact hosts, one for each label for patterns like `*.example.com`,
+/// and a scan of the other patterns. It allocates only if the host has upper-case letters.
 #[derive(Debug)]
 pub struct DomainTable<T> {
     /// Highest priority first.
@@ -41,7 +41,29 @@ impl<T> Default for DomainTable<T> {
 #[derive(Debug, Default)]
 struct Level {
     exact: HashMap<String, usize>,
+    /// The patterns like `*.example.com`, without their star.
+    suffixes: HashMap<String, usize>,
+    longest_suffix: usize,
     patterns: Vec<(DomainPattern, usize)>,
+}
+
+impl Level {
+    /// The index of the best accepted pattern. Lower indexes take precedence.
+    fn find(&self, host: &str, accepted: &impl Fn(&usize) -> bool) -> Option<usize> {
+        if let Some(exact) = self.exact.get(host).copied().filter(accepted) {
+            return Some(exact);
+        }
+        // A host of thousands of dots must not cost a hash for each.
+        let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
+        let suffixes = starts.filter_map(|at| host.get(at..).filter(|rest| rest.starts_with('.')));
+        let suffix = suffixes
+            .filter_map(|rest| self.suffixes.get(rest).copied())
+            .find(accepted);
+        let mut better =
+            (self.patterns.iter()).take_while(|(_, at)| suffix.is_none_or(|best| *at < best));
+        let other = better.find(|(pattern, at)| pattern.takes(host) && accepted(at));
+        other.map(|(_, at)| *at).or(suffix)
+    }
 }
 
 impl<T> DomainTable<T> {
@@ -105,6 +127,14 @@ impl<T> DomainTable<T> {
                     Kind::Exact => {
                         level.exact.entry(pattern.text).or_insert(index);
                     }
+                    Kind::Wildcard {
+                        core,
+                        before: true,
+                        after: false,
+                    } if core.starts_with('.') => {
+                        level.longest_suffix = level.longest_suffix.max(core.len());
+                        level.suffixes.entry(core).or_insert(index);
+                    }
                     _ => level.patterns.push((pattern, index)),
                 }
             }
@@ -123,15 +153,12 @@ impl<T> DomainTable<T> {
             return None;
         }
         let host = plain(host);
-        let value = |index: &usize| self.values.get(*index).filter(|value| accepted(value));
-        self.levels.iter().find_map(|level| {
-            let exact = level.exact.get(&*host).and_then(value);
-            exact.or_else(|| {
-                let patterns = level.patterns.iter();
-                let mut taking = patterns.filter(|(pattern, _)| pattern.takes(&host));
-                taking.find_map(|(_, index)| value(index))
-            })
-        })
+        let accepted = |index: &usize| self.values.get(*index).is_some_and(&accepted);
+        let index = self
+            .levels
+            .iter()
+            .find_map(|level| level.find(&host, &accepted))?;
+        self.values.get(index)
     }
 }
 

@@ -36,6 +36,8 @@ impl Default for Parts {
 pub(super) struct Outer {
     /// The plugins with outer layers, outermost first.
     plugins: Vec<Arc<Declarations>>,
+    /// The plugins that serve paths of their own.
+    serving: Vec<Arc<Declarations>>,
     /// What the placeholders of the route read.
     pub(super) reads: Reads,
 }
@@ -46,6 +48,13 @@ impl Outer {
         self.reads = self.reads.max(declared.reads);
         self.plugins
             .extend((!declared.outer.is_empty()).then(|| declared.clone()));
+        self.serving
+            .extend((!declared.paths.is_empty()).then(|| declared.clone()));
+    }
+
+    /// The paths that its plugins serve, with their handlers.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &(String, Pipeline)> {
+        self.serving.iter().flat_map(|plugin| &plugin.paths)
     }
 
     /// Without the layers that `other` has too.

@@ -38,6 +38,8 @@ pub struct Builder {
     pub(super) joins_cluster: bool,
     #[cfg(feature = "cli")]
     pub(super) demo: bool,
+    #[cfg(feature = "cli")]
+    pub(super) site: Option<super::site::Flags>,
     #[cfg(all(feature = "cli", feature = "js"))]
     engine: Option<crate::js::Engine>,
     #[cfg(all(feature = "cli", feature = "js"))]
@@ -52,6 +54,8 @@ pub(super) enum ConfigFile {
     Named(PathBuf),
     /// The one that `dgate serve` finds.
     Searched,
+    /// One of the others, with other defaults for the fields at some JSON pointers.
+    WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
 }
 
 impl ConfigFile {
@@ -60,6 +64,9 @@ impl ConfigFile {
         match self {
             Self::Named(path) => config::load_file(path, &environment),
             Self::Searched => config::load(None, &environment, Path::new("")),
+            Self::WithDefaults(path, defaults) => {
+                config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
+            }
         }
     }
 }
@@ -359,6 +366,7 @@ impl Builder {
         compiler.lacks_tls =
             has_listeners && config.proxy.tls.is_none() && self.listeners.iter().all(is_plain);
         compiler.has_proxy_in_front = !config.proxy.trusted_proxies.is_empty();
+        compiler.has_acme = config.proxy.acme().is_some();
         #[cfg(feature = "js")]
         {
             let stores = Arc::new(crate::control::ModuleStores(ledger.clone()));

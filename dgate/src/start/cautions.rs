@@ -36,12 +36,13 @@ pub(super) fn warn_of_missing_certificate(config: &Config, state: &State) {
     // The state of a cluster may still be on its way.
     if tls.cert_file.is_none()
         && !tls.self_signed
+        && tls.acme.is_none()
         && config.cluster.is_none()
         && !domains.any(|(_, stored)| has_cert(&stored.spec))
     {
         tracing::warn!(
             "HTTPS connections fail, because there is no certificate: `dgate put domain NAME patterns=HOST cert=@FILE \
-             key=@FILE` adds one"
+             key=@FILE` adds one, and `proxy.tls.acme` orders them"
         );
     }
 }

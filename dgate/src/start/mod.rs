@@ -3,6 +3,8 @@
 mod builder;
 #[cfg(feature = "cli")]
 pub(crate) mod cautions;
+#[cfg(feature = "cli")]
+mod certificates;
 #[cfg(all(feature = "cli", feature = "cluster"))]
 mod cluster;
 #[cfg(feature = "cli")]
@@ -24,6 +26,8 @@ mod route_match;
 mod run;
 mod serve;
 pub(crate) mod signals;
+#[cfg(feature = "cli")]
+mod site;
 
 pub use builder::Builder;
 pub use route_match::RouteMatch;

@@ -2,12 +2,14 @@
 
 use super::builder::ConfigFile;
 use super::listeners::default_certificate;
+use crate::acme;
 use crate::admin::Running;
 use crate::config::{Config, ListenAddr, Loaded};
 use crate::gateway::{DGate, Declared, Settings, StartError, take_declared};
 use crate::server::Server;
 
-/// Reads the file again and applies it completely or not at all. Returns the changed settings that need a restart.
+/// Reads the file again and applies it completely or not at all. Returns the changed settings that need a restart,
+/// and those for automatic certificates.
 pub(super) fn reload(
     file: &ConfigFile,
     demo: bool,
@@ -15,7 +17,7 @@ pub(super) fn reload(
     gateway: &DGate,
     server: &Server,
     admin: Option<&Running>,
-) -> Result<Vec<&'static str>, StartError> {
+) -> Result<(Vec<&'static str>, Option<acme::Settings>), StartError> {
     let read = || {
         let loaded = file.load()?;
         let policy = match admin {
@@ -25,6 +27,10 @@ pub(super) fn reload(
             }
             None => None,
         };
+        let of_acme =
+            acme::Settings::read(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
+        // Certificates need the storage and the listener, which only a restart opens.
+        let of_acme = of_acme.filter(|_| started.storage.is_some() && started.proxy.tls.is_some());
         take_over(gateway, server, &loaded)?;
         if let Some((admin, policy)) = policy {
             admin.set_policy(policy);
@@ -43,7 +49,7 @@ pub(super) fn reload(
         if started.proxy.listen != now.proxy.listen {
             waiting.push("proxy.listen");
         }
-        Ok(waiting)
+        Ok((waiting, of_acme))
     };
     let result = read();
     match &result {

@@ -1,13 +1,16 @@
 //! Runs a gateway as `dgate serve` does: loads the configuration, starts everything in order, and handles signals.
 
 use super::builder::ConfigFile;
+use super::certificates::Automatic;
 #[cfg(feature = "cluster")]
 use super::cluster::{Pending, declare_in_cluster, start_cluster};
 use super::listeners::listeners;
 use super::reload::reload;
 use super::reload_socket::{Outcome, ReloadSocket};
 use super::signals::Signals;
+use super::site::{self, Site};
 use super::{Builder, cautions, control_runtime, demo, in_thread, logging, notify};
+use crate::acme;
 use crate::admin::{Admin, LogRing};
 use crate::config::{Config, Files, Limit, Loaded, Node};
 use crate::control::Ledger;
@@ -36,10 +39,11 @@ impl Builder {
         let (_waiting, dropped) = oneshot::channel();
         // A reload blocks its thread, so it must not run on the program's runtime.
         let run = move || {
+            let site = self.take_site()?;
             let file = self.file.clone();
             let loaded = self.take_config()?.unwrap_or_else(|| self.default_config());
             let (_log, lines) = logging::init(&loaded.config.log)?;
-            control_runtime()?.block_on(self.run_until_stopped(loaded, file, lines, dropped))
+            control_runtime()?.block_on(self.run_until_stopped(loaded, file, site, lines, dropped))
         };
         in_thread("dgate-run", run).await?
     }
@@ -48,6 +52,35 @@ impl Builder {
     pub fn demo(mut self, demo: bool) -> Self {
         self.demo = demo;
         self
+    }
+
+    /// Makes [`Self::run`] serve an application over HTTPS, as `dgate serve --domain … --upstream …` does: with
+    /// automatic certificates, a redirect on port 80, and storage. A configuration file and variables take precedence.
+    pub fn site(
+        mut self,
+        domains: impl IntoIterator<Item = impl Into<String>>,
+        upstream: impl Into<String>,
+    ) -> Self {
+        self.site = Some(site::Flags {
+            domains: domains.into_iter().map(Into::into).collect(),
+            upstream: upstream.into(),
+        });
+        self
+    }
+
+    /// Checks the arguments of [`Self::site`], and gives the configuration its defaults.
+    fn take_site(&mut self) -> Result<Option<Site>, StartError> {
+        let Some(site) = self.site.take().map(|flags| flags.check()).transpose()? else {
+            return Ok(None);
+        };
+        self.file = match self.file.take() {
+            Some(ConfigFile::Named(path)) => {
+                Some(ConfigFile::WithDefaults(Some(path), site.defaults()))
+            }
+            None if self.config.is_some() => None,
+            _ => Some(ConfigFile::WithDefaults(None, site.defaults())),
+        };
+        Ok(Some(site))
     }
 
     fn default_config(&self) -> Loaded {
@@ -69,6 +102,7 @@ impl Builder {
         mut self,
         mut loaded: Loaded,
         file: Option<ConfigFile>,
+        site: Option<Site>,
         lines: LogRing,
         mut dropped: oneshot::Receiver<()>,
     ) -> Result<(), StartError> {
@@ -86,6 +120,15 @@ impl Builder {
         #[cfg(feature = "cluster")]
         let pending = Pending::new(config.cluster.is_some().then(|| loaded.clone()).into());
         self.joins_cluster = true;
+        if site.is_some() && config.cluster.is_some() {
+            let detail = "--domain is for a single gateway: in a cluster, declare the domain and its route under `resources`";
+            return Err(site::invalid(detail.to_owned()));
+        }
+        let of_acme = acme::Settings::read(&config, &base, source.as_deref())?;
+        if of_acme.is_some() && config.storage.is_none() {
+            tracing::warn!("no certificates are ordered, because nothing is stored");
+        }
+        let of_acme = of_acme.filter(|_| config.storage.is_some());
         warn_of_timeouts(&config);
         for caution in config.proxy.cautions() {
             tracing::warn!("{}", caution.detail);
@@ -119,6 +162,9 @@ impl Builder {
                  another domain: `dgate delete namespace demo --cascade` removes it"
             );
         }
+        if let Some(site) = &site {
+            site.apply(gateway.control())?;
+        }
         // Everything that can fail runs before the first connection is accepted.
         let mut listen = listeners(&config, &base, source.as_deref())?;
         listen.extend(own_listeners);
@@ -146,7 +192,11 @@ impl Builder {
         let cluster = start_cluster(&gateway, &config, &base).await?;
         let scheme = |one: &Listen| if one.tls.is_some() { "https" } else { "http" };
         let schemes: Vec<_> = listen.iter().map(scheme).collect();
-        let server = Server::start_all(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        // After the ports are open, because the authority connects to them. Before the first handshake.
+        let mut automatic = Automatic::default();
+        automatic.configure(&gateway, of_acme).await?;
+        server.release();
         let admin = match admin {
             Some((admin, listener)) => Some(admin.start_on(&gateway, Some(listener)).await?),
             None => None,
@@ -190,13 +240,23 @@ impl Builder {
             let outcome = if let Some(file) = &file {
                 // The file must not replace the authentication that the program has set.
                 let of_file = admin.as_ref().filter(|_| !admin_is_own);
-                #[cfg(feature = "cluster")]
-                let mut pending = pending.lock();
-                let result = notify::while_reloading(|| {
-                    reload(file, is_demo, &config, &gateway, &server, of_file)
-                });
-                #[cfg(feature = "cluster")]
-                pending.take_if(|_| result.is_ok());
+                let result = {
+                    #[cfg(feature = "cluster")]
+                    let mut pending = pending.lock();
+                    let result = notify::while_reloading(|| {
+                        reload(file, is_demo, &config, &gateway, &server, of_file)
+                    });
+                    #[cfg(feature = "cluster")]
+                    pending.take_if(|_| result.is_ok());
+                    result
+                };
+                let result = match result {
+                    Ok((waiting, of_acme)) => automatic
+                        .configure(&gateway, of_acme)
+                        .await
+                        .map(|()| waiting),
+                    Err(error) => Err(error),
+                };
                 let outcome = Outcome::of(&result);
                 if let Some(admin) = &admin {
                     admin.set_reload(result.map(drop).map_err(|e| e.to_string()));
@@ -210,7 +270,7 @@ impl Builder {
                 asker.answer(&outcome).await;
             }
         }
-        drop(reloads);
+        drop((reloads, automatic));
         notify::tell(&[NotifyState::Stopping]);
         let limit = gateway.settings().shutdown_timeout;
         tracing::info!(connections = server.connections(), ?limit, "draining");

@@ -30,9 +30,8 @@ pub use dgate_core::jwt::{Algorithm, check};
 
 use dgate_core::authenticate::{self, Access, Proof, refusal};
 use dgate_core::consumer::{Consumers, Credential};
-use dgate_core::exchange::Identity;
 use dgate_core::jwt::{
-    Claims, Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of,
+    Issuer, Refresh, Refused, Rejected, Rules, Signatures, Token, algorithm_of, proof_of,
 };
 use dgate_core::units::Duration;
 use dgate_core::{
@@ -41,7 +40,6 @@ use dgate_core::{
 use http::{HeaderValue, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::Value;
 use std::sync::Arc;
 
 /// Authenticates requests by a JSON Web Token, from an identity provider or a consumer.
@@ -190,7 +188,7 @@ impl Jwt {
         match &self.keys {
             Keys::Issuer(issuer) => {
                 let claims = issuer.verify_now(text)?;
-                Ok(claims.map(of_issuer).transpose()?)
+                Ok(claims.map(proof_of).transpose()?)
             }
             Keys::Consumers(keys) => {
                 let all = self.access.consumers(ctx).ok_or(Rejected::Key);
@@ -203,7 +201,7 @@ impl Jwt {
     async fn prove_anew(&self, shown: &[HeaderValue]) -> Result<Proof, Refused> {
         let text = bearer(shown)?.ok_or(Rejected::Malformed)?;
         match &self.keys {
-            Keys::Issuer(issuer) => Ok(of_issuer(issuer.verify_anew(text).await?)?),
+            Keys::Issuer(issuer) => Ok(proof_of(issuer.verify_anew(text).await?)?),
             Keys::Consumers(_) => Err(Rejected::Key.into()),
         }
     }
@@ -296,42 +294,6 @@ fn bearer(shown: &[HeaderValue]) -> Result<Option<&[u8]>, Rejected> {
         [] => Err(Rejected::Malformed),
         _ => Ok(None),
     }
-}
-
-/// The identity in the token of an issuer. The name is `sub`, or the issuer if there is none. The groups are the claim
-/// `groups` (RFC 9068 §2.2.3.1), and the metadata has all claims.
-fn of_issuer(claims: Claims) -> Result<Proof, Rejected> {
-    let issuer = claims.get("iss").and_then(Value::as_str);
-    let credential = issuer.and_then(|issuer| HeaderValue::from_str(issuer).ok());
-    let name = match claims.get("sub") {
-        None => issuer
-            .filter(|name| is_name(name))
-            .ok_or(Rejected::Issuer)?
-            .to_owned(),
-        Some(Value::String(name)) if is_name(name) => name.clone(),
-        Some(_) => return Err(Rejected::Malformed),
-    };
-    let groups = match claims.get("groups") {
-        Some(Value::Array(all)) => all.iter().filter_map(Value::as_str),
-        _ => [].iter().filter_map(Value::as_str),
-    };
-    let mut identity = Identity::default();
-    identity.name = name;
-    // `X-Consumer-Groups` separates groups with commas.
-    identity.groups = groups
-        .filter(|group| is_name(group) && !group.contains(','))
-        .map(str::to_owned)
-        .collect();
-    identity.metadata = Value::Object(claims);
-    Ok(Proof::Of {
-        identity: Arc::new(identity),
-        credential,
-    })
-}
-
-/// Whether a text is valid in a header. Spaces at its ends would be lost, which would result in a different name.
-fn is_name(text: &str) -> bool {
-    !text.is_empty() && text.trim() == text && !text.contains(|c: char| c.is_control())
 }
 
 /// The error response for a rejected token.

@@ -54,7 +54,7 @@ const GATEWAY: &[&[&str]] = &[
     &["snapshot"],
     &["store", "ledger"],
     &["control"],
-    &["cluster", "server", "plugins"],
+    &["acme", "cluster", "server", "plugins"],
     &["gateway"],
     &["admin"],
     &["start"],

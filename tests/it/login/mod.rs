@@ -5,3 +5,4 @@
 mod csrf;
 mod forward_auth;
 mod hmac_auth;
+mod oidc;

@@ -121,6 +121,16 @@ impl Authority {
     }
 }
 
+/// The configuration of a client that trusts the certificates in a PEM text.
+pub(crate) fn trusting(pem: &str) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(dgate_core::pem::certificates(pem.as_bytes()).unwrap());
+    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap();
+    Arc::new(config.with_root_certificates(roots).with_no_client_auth())
+}
+
 /// A connection over TLS.
 pub(crate) struct Client {
     send: http1::SendRequest<Empty<Bytes>>,

@@ -6,13 +6,14 @@ use super::key::Key;
 use super::rejection::{Refused, Rejected};
 use super::remote::{Refresh, Remote};
 use super::signatures::Signatures;
-use super::token::Token;
+use super::token::{MAX_TOKEN, Token};
 
 /// An issuer of tokens.
 pub struct Issuer {
     rules: Rules,
     keys: Keys,
     signatures: Signatures,
+    max_size: usize,
 }
 
 enum Keys {
@@ -45,7 +46,15 @@ impl Issuer {
             rules,
             keys,
             signatures: Signatures::default(),
+            max_size: MAX_TOKEN,
         }
+    }
+
+    /// Accepts tokens up to this size in bytes, instead of 16 KiB. For tokens that come from the issuer itself.
+    #[must_use]
+    pub fn max_token_size(mut self, bytes: usize) -> Self {
+        self.max_size = bytes;
+        self
     }
 
     /// Verifies a token and returns its claims. Waits if the key set has to be fetched.
@@ -104,7 +113,7 @@ impl Issuer {
 
     /// The claims are checked first, because verifying a signature and fetching a key set are expensive.
     fn read<'t>(&self, text: &'t [u8]) -> Result<Token<'t>, Rejected> {
-        let token = Token::parse(text)?;
+        let token = Token::parse_up_to(text, self.max_size)?;
         self.rules.check(&token.claims)?;
         Ok(token)
     }

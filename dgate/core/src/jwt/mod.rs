@@ -20,6 +20,7 @@
 
 mod algorithm;
 mod claims;
+mod identity;
 mod issuer;
 mod key;
 mod rejection;
@@ -30,6 +31,7 @@ mod token;
 
 pub use algorithm::Algorithm;
 pub use claims::{Claims, Rules};
+pub use identity::proof_of;
 pub use issuer::Issuer;
 pub use key::{Key, KeyError, algorithm_of, check};
 pub use rejection::{Refused, Rejected};

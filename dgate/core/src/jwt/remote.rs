@@ -5,13 +5,11 @@ use super::algorithm::Algorithm;
 use super::key::Key;
 use super::rejection::{Refused, Rejected};
 use super::set::KeySet;
-use crate::body::Body;
-use crate::upstream::Upstream;
+use crate::upstream::{Fetcher, TlsConfig};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http::{HeaderMap, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Limited};
 use parking_lot::Mutex;
 use std::io::Read;
 use std::sync::Arc;
@@ -32,7 +30,8 @@ const MAX_SIZE: usize = 512 * 1024;
 pub struct Refresh {
     /// Age at which it is fetched again in the background. At twice this age, requests wait for it.
     pub age: Duration,
-    /// Minimum time between two fetches, even if tokens have unknown key ids.
+    /// Minimum time between two fetches, even if tokens have unknown key ids. Zero is for tokens that come from the issuer
+    /// itself: if the fetch for an unknown key fails, the issuer then counts as unavailable.
     pub apart: Duration,
 }
 
@@ -40,8 +39,8 @@ pub struct Refresh {
 pub(super) struct Remote(Arc<Shared>);
 
 struct Shared {
-    client: Upstream,
-    target: Uri,
+    client: Fetcher,
+    url: Uri,
     /// The URL for the log, without the query, which may contain a secret.
     name: String,
     algorithms: Vec<Algorithm>,
@@ -93,15 +92,15 @@ impl Remote {
         let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
             return Err("expected a URL with scheme and host: https://…".to_owned());
         };
-        let client = Upstream::builder()
-            .endpoint(format!("{scheme}://{authority}"))
-            .build()
+        let origin = format!("{scheme}://{authority}");
+        origin
+            .parse::<crate::Target>()
             .map_err(|error| error.to_string())?;
-        let target = uri.path_and_query().map_or("/", |path| path.as_str());
+        let client = Fetcher::new(TlsConfig::default(), TIMEOUT, MAX_SIZE);
         Ok(Self(Arc::new(Shared {
-            client,
-            target: target.parse().map_err(|_| "invalid URL".to_owned())?,
-            name: format!("{scheme}://{authority}{}", uri.path()),
+            client: client.map_err(|error| error.to_string())?,
+            url: uri.clone(),
+            name: origin + uri.path(),
             algorithms,
             refresh,
             known: ArcSwapOption::empty(),
@@ -151,15 +150,21 @@ impl Remote {
         kid: Option<&str>,
         algorithm: Algorithm,
     ) -> Result<Arc<Key>, Refused> {
-        let shared = &self.0;
+        let (shared, asked) = (&self.0, Instant::now());
         if let Some(mut ended) = shared.fetch() {
             // After a timeout, the present set is used.
             let _ = tokio::time::timeout(TIMEOUT, ended.changed()).await;
         }
         // While the issuer is unavailable, the old keys stay in use.
         let known = shared.known.load();
-        let keys = &known.as_ref().ok_or(Refused::Unavailable)?.keys;
-        Ok(keys.find(kid, algorithm).ok_or(Rejected::Key)?.clone())
+        let known = known.as_ref().ok_or(Refused::Unavailable)?;
+        match known.keys.find(kid, algorithm) {
+            Some(key) => Ok(key.clone()),
+            None if shared.refresh.apart.is_zero() && known.since < asked => {
+                Err(Refused::Unavailable)
+            }
+            None => Err(Rejected::Key.into()),
+        }
     }
 }
 
@@ -196,10 +201,8 @@ impl Shared {
         flight.began = Some(Instant::now());
         let shared = self.clone();
         let task = tokio::spawn(async move {
-            let asked = tokio::time::timeout(TIMEOUT, shared.ask()).await;
             let jwks_uri = &*shared.name;
-            let asked = asked.unwrap_or_else(|_| Err("it took longer than 5 s".to_owned()));
-            match asked {
+            match shared.ask().await {
                 Ok((text, keys)) => {
                     match keys.len() {
                         0 => tracing::warn!(
@@ -235,24 +238,15 @@ impl Shared {
     }
 
     async fn ask(&self) -> Result<(Bytes, Arc<KeySet>), String> {
-        let request = Request::get(self.target.clone())
+        let request = Request::get(self.url.clone())
             .header(header::ACCEPT, "application/jwk-set+json, application/json")
-            // Without this header, a server can choose any coding (RFC 9110 §12.5.3).
-            .header(header::ACCEPT_ENCODING, "identity")
-            .header(
-                header::USER_AGENT,
-                concat!("dgate/", env!("CARGO_PKG_VERSION")),
-            )
-            .body(Body::empty())
+            .body(Bytes::new())
             .map_err(|error| error.to_string())?;
-        let answer = self.client.clone().pipeline().answer(request).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("status {}", answer.status()));
+        let answer = self.client.send(request).await;
+        let (head, body) = answer.map_err(|error| error.to_string())?.into_parts();
+        if head.status != StatusCode::OK {
+            return Err(format!("status {}", head.status));
         }
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, MAX_SIZE).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
         let body = decompressed(&head.headers, body)?;
         let keys = match &*self.known.load() {
             Some(known) if known.text == body => known.keys.clone(),

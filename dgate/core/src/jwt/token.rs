@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use std::fmt;
 
 /// The maximum size of a token. Issuers use less, and hashing this much takes some microseconds.
-const MAX_TOKEN: usize = 16 * 1024;
+pub(super) const MAX_TOKEN: usize = 16 * 1024;
 
 /// A parsed token.
 pub struct Token<'t> {
@@ -34,7 +34,11 @@ impl<'t> Token<'t> {
     /// # Errors
     /// The token is malformed, or requires an unknown algorithm or extension.
     pub fn parse(text: &'t [u8]) -> Result<Self, Rejected> {
-        if text.len() > MAX_TOKEN {
+        Self::parse_up_to(text, MAX_TOKEN)
+    }
+
+    pub(super) fn parse_up_to(text: &'t [u8], max_size: usize) -> Result<Self, Rejected> {
+        if text.len() > max_size {
             return Err(Rejected::TooLong);
         }
         let mut parts = text.split(|byte| *byte == b'.');

@@ -30,12 +30,14 @@
 
 mod file;
 mod records;
+mod secret_key;
 mod setup;
 
 pub use file::WatchedFile;
 pub use records::{Record, RecordEvent, Records, Subscription};
 #[doc(hidden)]
 pub use records::{RecordStore, RecordWatcher};
+pub use secret_key::SecretKey;
 #[doc(hidden)]
 pub use setup::{AdminHandler, Declarations, Notice, PluginHost, Reference};
 pub use setup::{ServiceRef, Setup};

@@ -144,6 +144,8 @@ pub trait RecordStore: Send + Sync {
     fn delete(&self, plugin: &str, id: &str) -> Result<(), BoxError>;
     /// Sends events to a watcher as long as it exists.
     fn watch(&self, plugin: &'static str, watcher: Weak<RecordWatcher>) -> Result<(), BoxError>;
+    /// See [`SecretKey::derive`](super::SecretKey::derive). It does not block.
+    fn key(&self, plugin: &str, purpose: &[u8]) -> [u8; 32];
 }
 
 impl fmt::Debug for Records {

@@ -4,10 +4,11 @@
 use super::FieldError;
 use super::file::WatchedFile;
 use super::records::{RecordStore, Records};
+use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge};
-use crate::pipeline::PipelineLayer;
+use crate::pipeline::{Pipeline, PipelineLayer};
 use crate::placeholder::{Escape, Reads, Template};
 use crate::quota::Quota;
 use axum_core::response::IntoResponse;
@@ -21,7 +22,7 @@ use std::sync::{Arc, Weak};
 
 /// The place of a plugin in the configuration, and its access to the gateway.
 ///
-/// References, warnings, outer layers and Admin endpoints count only if the plugin declares them while it is created. Outside a gateway,
+/// References, warnings, outer layers, paths and Admin endpoints count only if the plugin declares them while it is created. Outside a gateway,
 /// `Setup::default()` accepts and ignores them.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default)]
@@ -132,6 +133,33 @@ impl Setup {
         self.link.declared.lock().outer.push(layer);
     }
 
+    /// Serves a path of the proxy, such as `/oidc/callback`, on all hosts of the routes that have the plugin. It takes
+    /// precedence over routes, and passes only their [outer layers](Self::outer_layer).
+    ///
+    /// If several instances serve one path on one host, any one of them gets the request.
+    ///
+    /// # Errors
+    /// The path does not consist of segments with letters, digits, `-`, `_` and `.`. `pointer` is its field.
+    pub fn serve_path(&self, pointer: &str, path: &str, stack: Pipeline) -> Result<(), FieldError> {
+        let is_segment = |text: &str| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+            text.chars().all(is_plain) && !matches!(text, "" | "." | "..")
+        };
+        if !path
+            .strip_prefix('/')
+            .is_some_and(|rest| rest.split('/').all(is_segment))
+        {
+            let detail = "expected a path such as `/auth`: letters, digits, `-`, `_` and `.` after each slash";
+            return Err(FieldError::new(pointer, detail));
+        }
+        self.link
+            .declared
+            .lock()
+            .paths
+            .push((path.to_owned(), stack));
+        Ok(())
+    }
+
     /// A path in the plugin's configuration. A relative one starts at the folder of the configuration file.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         self.link.host.folder.join(path)
@@ -156,6 +184,14 @@ impl Setup {
     /// The replicated records of the plugin. All its instances have the same ones.
     pub fn records(&self) -> Records {
         Records::new(self.link.plugin, self.link.host.records.clone())
+    }
+
+    /// The source of keys that all instances of the plugin share, on all nodes and after a restart.
+    pub fn secret_key(&self) -> SecretKey {
+        SecretKey {
+            plugin: self.link.plugin,
+            store: self.link.host.records.clone(),
+        }
     }
 
     /// The value of type `T` that all instances of the plugin on this node share. `create` runs if no instance has it.
@@ -257,6 +293,8 @@ pub struct Declarations {
     pub notices: Vec<Notice>,
     /// Its layers around all plugins.
     pub outer: Vec<PipelineLayer>,
+    /// The paths of the proxy that it serves.
+    pub paths: Vec<(String, Pipeline)>,
     /// What its placeholders read.
     pub reads: Reads,
 }

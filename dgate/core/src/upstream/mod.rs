@@ -16,6 +16,7 @@ mod config;
 mod custom;
 mod dispatch;
 mod endpoint;
+mod fetcher;
 mod forward;
 mod hop;
 mod protection;
@@ -30,6 +31,7 @@ pub use config::{ConnectionsConfig, HeaderCase, Protocol, TimeoutsConfig, TlsCon
 pub use endpoint::{
     ActiveConfig, Balancing, HashKey, HealthConfig, LoadBalancerConfig, PassiveConfig,
 };
+pub use fetcher::Fetcher;
 #[doc(hidden)]
 pub use forward::CookieRules;
 pub use hop::{Via, join_cookies};

@@ -130,6 +130,8 @@ impl Contents {
                 let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
                 self.state.get(&collection).is_some() || self.has_records && is_plugin_record(key)
             });
+            // Only a backup has records, and it is encrypted as a whole.
+            (page.items.iter_mut()).for_each(|stored| self.control.ledger().reveal(stored));
             if !page.items.is_empty() {
                 return Ok(Some(page.items));
             }

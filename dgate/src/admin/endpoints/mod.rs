@@ -14,6 +14,8 @@
 mod apply;
 mod backup;
 mod catalog;
+#[cfg(feature = "tls")]
+mod certificates;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod credentials;
@@ -113,6 +115,14 @@ endpoints! {
     /// End a rollout without a change
     ABORT_ROLLOUT = POST "/api/v1/rollout/{id}/abort", Write, rollouts::abort(NoQuery) { .gives(200, ROLLOUT) };
     UNKNOWN_ROLLOUT_ACTION = POST "/api/v1/rollout/{id}/{action}", Write, rollouts::unknown_action(NoQuery);
+
+    /// List certificates with their renewals and errors
+    LIST_CERTIFICATES if "tls" = GET "/api/v1/certificate", Read, certificates::list(NoQuery) -> Certificates;
+    /// Read a certificate with its chain
+    GET_CERTIFICATE if "tls" = GET "/api/v1/certificate/{name}", Read, certificates::get(NoQuery) -> CertificateStatus;
+    /// Order an automatic certificate now
+    RENEW_CERTIFICATE if "cli" = POST "/api/v1/certificate/{name}/renew", Write, certificates::renew(NoQuery)
+        { .gives(202, Json(typed::<CertificateStatus>())).fails_with(&[400, 403, 404, 409, 503]) };
 
     /// List the nodes of the cluster
     CLUSTER_STATUS if "cluster" = GET "/api/v1/cluster", Read, cluster::status(NoQuery)

@@ -193,3 +193,43 @@ pub(crate) struct PathDifference {
     pub(crate) path: String,
     pub(crate) count: u64,
 }
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Certificates {
+    pub(crate) items: Vec<CertificateStatus>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CertificateStatus {
+    /// A host name, or the pattern of a domain with its own certificate.
+    pub(crate) name: String,
+    pub(crate) source: CertificateSource,
+    pub(crate) namespace: String,
+    /// Null for a host of a route.
+    pub(crate) domain: Option<String>,
+    /// Null until there is a certificate, like `serial` and `not_after`.
+    pub(crate) issuer: Option<String>,
+    /// Hex digits with colons.
+    pub(crate) serial: Option<String>,
+    pub(crate) not_after: Option<String>,
+    pub(crate) renew_at: Option<String>,
+    /// Why the last order has failed, in the words of the authority or the hook.
+    pub(crate) error: Option<String>,
+    /// The time of the next order after a failure.
+    pub(crate) next_try: Option<String>,
+    /// The certificate with its chain. Only in the response for one name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pem: Option<String>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum CertificateSource {
+    /// From the authority of `proxy.tls.acme`.
+    Acme,
+    /// Signed by the gateway, because the authority cannot certify the name.
+    Local,
+    /// The `cert` of a domain.
+    Own,
+}

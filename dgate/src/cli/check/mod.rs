@@ -94,6 +94,7 @@ fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), Star
             Admin::configured(address, config, &loaded.base_dir, Some(file)).check()?;
         }
         default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
+        crate::acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
         // Compiles everything like `serve`, but without listeners, storage and cluster.
         (loaded.config.storage, loaded.config.cluster) = (None, None);
         program.loaded(loaded).build_now()?

@@ -66,11 +66,11 @@ fn of_proxy(config: &Config, specs: &[(Spec, String)]) -> Vec<Found> {
                 "`self_signed` creates a certificate that no client trusts. Set `cert_file` and `key_file`, or give \
                  the domains certificates",
             );
-        } else if !specs.iter().any(|(spec, _)| has_cert(spec)) {
+        } else if tls.acme.is_none() && !specs.iter().any(|(spec, _)| has_cert(spec)) {
             say(
                 "tls",
                 "`proxy.tls` has no certificate, and no domain in this file has one: HTTPS connections fail. Set \
-                 `cert_file` and `key_file`, here or in a domain",
+                 `acme: {}`, or `cert_file` and `key_file`, here or in a domain",
             );
         }
     }

@@ -22,6 +22,7 @@ use crate::admin::endpoints::APPLY;
 use crate::admin::messages::ApplyQuery;
 use crate::cli::words::Words;
 use crate::config::Node;
+use crate::ledger::sealed_records::is_sealed;
 use crate::resource::{Kind, READ_ONLY, Spec};
 
 /// Exit code of `dgate diff --exit-code` if there are changes, because 1 and 2 mean errors.
@@ -231,6 +232,18 @@ fn complete(change: &mut Value, api: &Api, merged: &Merged) -> Result<(), Failur
     }
     if change.get("after").is_none() && !is_gone {
         change["after"] = declared(&merged.json, kind, &key);
+    }
+    // A backup has the private keys of automatic certificates in such records.
+    let mut path = key.splitn(3, '/');
+    let [namespace, collection] = [path.next(), path.next()].map(Option::unwrap_or_default);
+    if kind == Kind::Document
+        && is_sealed(&crate::resource::Key::document(namespace, collection, ""))
+    {
+        for side in ["before", "after"] {
+            change[side]
+                .as_object_mut()
+                .map(|fields| fields.remove("data"));
+        }
     }
     Ok(())
 }

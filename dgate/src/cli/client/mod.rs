@@ -3,6 +3,7 @@
 mod apply;
 mod backup;
 mod bundle;
+mod certificates;
 mod changes;
 #[cfg(feature = "cluster")]
 mod cluster;
@@ -94,6 +95,11 @@ pub(super) enum Command {
     /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE writes everything to
     /// an encrypted backup, which `dgate apply -f FILE` restores.
     Export(history::Export),
+    /// List, print or renew the certificates for HTTPS
+    Certificate {
+        #[command(subcommand)]
+        command: certificates::Certificate,
+    },
     /// Manage the nodes of a cluster
     #[cfg(feature = "cluster")]
     Cluster {
@@ -125,6 +131,7 @@ impl Command {
             Self::Revisions(revisions) => revisions.run().map(done),
             Self::Rollback(rollback) => rollback.run().map(done),
             Self::Export(export) => export.run().map(done),
+            Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]
             Self::Cluster { command } => command.run(),
             Self::Logs(logs) => logs.run().map(done),

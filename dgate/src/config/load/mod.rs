@@ -194,11 +194,34 @@ impl fmt::Display for Report<'_> {
 /// # Errors
 /// An explicitly selected file cannot be read, or the configuration has errors.
 pub fn load(explicit: Option<&Path>, env: &Environment, cwd: &Path) -> Result<Loaded, ConfigError> {
-    if let Some(path) = find(explicit, env, cwd) {
-        return load_file(&path, env);
+    load_with_defaults(explicit, env, cwd, &[])
+}
+
+/// Like [`load`], with other defaults for the fields at some JSON pointers.
+pub(crate) fn load_with_defaults(
+    explicit: Option<&Path>,
+    env: &Environment,
+    cwd: &Path,
+    defaults: &[(&str, Json)],
+) -> Result<Loaded, ConfigError> {
+    let path = find(explicit, env, cwd);
+    let mut tree = match &path {
+        Some(path) => read(path)?,
+        None => Node::from_json(&serde_json::json!({ "version": 1, "storage": {} })),
+    };
+    for (pointer, value) in defaults {
+        let is_missing = tree
+            .at(pointer)
+            .is_none_or(|node| node.value == Value::Null);
+        if is_missing && matches!(tree.value, Value::Map(_)) {
+            tree.set(
+                &pointer.split('/').skip(1).collect::<Vec<_>>(),
+                Node::from_json(value),
+            );
+        }
     }
-    let tree = Node::from_json(&serde_json::json!({ "version": 1, "storage": {} }));
-    finish(tree, None, not_empty(cwd), env, true)
+    let base = path.as_deref().map_or_else(|| not_empty(cwd), base_dir);
+    finish(tree, path.as_deref(), base, env, true)
 }
 
 /// The file that [`load`] reads. Explicitly selected files need not exist.

@@ -101,6 +101,8 @@ pub(crate) struct Vm<'js> {
     pub(crate) maps: Arc<Maps>,
     /// By the module's index in its group.
     pub(crate) hooks: RefCell<Vec<HookFunctions<'js>>>,
+    /// All exports of each module, by the same index.
+    pub(crate) exports: RefCell<Vec<Object<'js>>>,
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
     pending: RefCell<ById<Pending<'js>>>,
     /// Functions that reject the promises of operations whose invocation has ended.
@@ -129,6 +131,7 @@ impl<'js> Vm<'js> {
             memory,
             maps,
             hooks: RefCell::default(),
+            exports: RefCell::default(),
             glue: RefCell::default(),
             pending: RefCell::default(),
             orphans: RefCell::default(),

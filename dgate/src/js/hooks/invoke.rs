@@ -13,8 +13,9 @@ use crate::js::engine::failure::Failure;
 use crate::js::engine::vm::Vm;
 use crate::js::invocation::group::SlotChoice;
 use crate::js::invocation::slot::Slot;
-use crate::js::invocation::{Convert, Invocation, Start};
+use crate::js::invocation::{Convert, Invocation, Start, exported};
 use crate::resource::Isolation;
+use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Error, Exchange};
 use futures_util::future::Either;
 use rquickjs::{Ctx, Exception, Value};
@@ -143,6 +144,41 @@ impl JsModule {
                 end(result)
             })),
         }
+    }
+}
+
+impl JsModule {
+    /// Calls an exported function with two texts, outside any request and in an engine of its own.
+    ///
+    /// # Errors
+    /// A description of what the function threw, or of the limit that it exceeded.
+    pub(crate) async fn call(
+        &self,
+        name: &'static str,
+        texts: (String, String),
+    ) -> Result<(), String> {
+        let meta = &self.0.meta;
+        let call = Call::new(meta.clone(), Held::Kept(Exchange::new(Client::default())));
+        let index = meta.index;
+        let begin = beginning(move |ctx, vm| {
+            let exports = vm.exports.borrow().get(index).cloned();
+            let missing =
+                || Exception::throw_type(ctx, &format!("it exports no function `{name}`"));
+            let function = exported(&exports.ok_or_else(missing)?, name)?;
+            function.ok_or_else(missing)?.call(texts)
+        });
+        let result = match self.0.group.fresh() {
+            Ok(slot) => {
+                let ignore = ending(|_, _, _| Ok(()));
+                whole(SlotChoice::Here(slot), call, Instant::now(), begin, ignore).await
+            }
+            Err(failure) => Err(failure),
+        };
+        result.map_err(|failure| match failure {
+            Failure::Thrown(thrown) => meta.describe(&thrown),
+            Failure::Limit(limit) => meta.limit(limit),
+            Failure::Broken(what) => what.to_string(),
+        })
     }
 }
 

@@ -55,6 +55,7 @@ pub(super) fn load<'js>(
         let promise = Module::import(ctx, name.as_str())?;
         let exports: Object = finished(ctx, &promise)?.get()?;
         hooks.push(functions(&exports)?);
+        vm.exports.borrow_mut().push(exports);
     }
     vm.hooks.replace(hooks);
     Ok(())
@@ -78,37 +79,38 @@ fn finished<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Val
     }
 }
 
-/// Finds the hooks that a module exports, by name or as properties of its default export.
+/// Finds a function that a module exports, by name or as a property of its default export.
+pub(crate) fn exported<'js>(
+    exports: &Object<'js>,
+    name: &str,
+) -> rquickjs::Result<Option<Function<'js>>> {
+    let property = |object: &Object<'js>, name: &str| match object.contains_key(name)? {
+        true => object.get::<_, Value>(name).map(Some),
+        false => Ok(None),
+    };
+    if let Some(function) = property(exports, name)?.and_then(Value::into_function) {
+        return Ok(Some(function));
+    }
+    let default = property(exports, "default")?.and_then(Value::into_object);
+    let Some(object) = default.filter(|object| !object.is_function()) else {
+        return Ok(None);
+    };
+    let Some(function) = property(&object, name)?.and_then(Value::into_function) else {
+        return Ok(None);
+    };
+    // Inside the function, `this` is the default export.
+    let bind: Function = function.get("bind")?;
+    bind.call((rquickjs::function::This(function), object))
+        .map(Some)
+}
+
+/// Finds the hooks that a module exports.
 fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>> {
-    let default: Option<Object> = match exports.contains_key("default")? {
-        true => exports.get::<_, Value>("default")?.into_object(),
-        false => None,
-    };
-    let find = |name: &str| -> rquickjs::Result<Option<Function<'js>>> {
-        if exports.contains_key(name)?
-            && let Some(function) = exports.get::<_, Value>(name)?.into_function()
-        {
-            return Ok(Some(function));
-        }
-        let Some(object) = &default else {
-            return Ok(None);
-        };
-        if object.is_function() || !object.contains_key(name)? {
-            return Ok(None);
-        }
-        let Some(function) = object.get::<_, Value>(name)?.into_function() else {
-            return Ok(None);
-        };
-        // Inside the hook, `this` is the default export.
-        let bind: Function = function.get("bind")?;
-        bind.call((rquickjs::function::This(function), object.clone()))
-            .map(Some)
-    };
     let mut hooks: HookFunctions = vec![None; HOOKS.len()];
     for (at, names) in HOOKS.iter().enumerate() {
         for name in *names {
             if hooks[at].is_none() {
-                hooks[at] = find(name)?;
+                hooks[at] = exported(exports, name)?;
             }
         }
     }

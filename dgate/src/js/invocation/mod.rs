@@ -17,6 +17,7 @@ use crate::js::engine::operation::{Outcome, Started};
 use crate::js::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::exchange::Background;
+pub(super) use loading::exported;
 use operations::{Operations, in_turn};
 use rquickjs::promise::PromiseState;
 use rquickjs::{Ctx, Value};

@@ -89,6 +89,19 @@ impl DomainPattern {
         self.takes(&plain(host))
     }
 
+    /// Whether a certificate can name it: `example.com`, `*.example.com` or an IP address.
+    pub(crate) fn is_certificate_name(&self) -> bool {
+        let name = self.text.strip_prefix("*.").unwrap_or(&self.text);
+        let is_label = |label: &str| {
+            (1..=63).contains(&label.len())
+                && label
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b == b'-')
+        };
+        self.text.parse::<std::net::IpAddr>().is_ok()
+            || self.text.len() <= 253 && name.split('.').all(is_label)
+    }
+
     pub(crate) fn takes(&self, host: &str) -> bool {
         match &self.kind {
             Kind::Exact => self.text == host,

@@ -232,6 +232,19 @@ impl State {
         HEXLOWER.encode(&mac.finalize().into_bytes())
     }
 
+    /// A secret key for a purpose. Only its last part may contain NUL. No [digest](Self::digest) reveals the key, because
+    /// no text starts with the byte 0xff.
+    pub(crate) fn derive_key(&self, purpose: &[&[u8]]) -> [u8; 32] {
+        let mut mac = <Hmac<Sha256>>::new_from_slice(&self.digest_key.0)
+            .expect("HMAC takes keys of any length");
+        mac.update(&[0xff]);
+        for part in purpose {
+            mac.update(part);
+            mac.update(&[0]);
+        }
+        mac.finalize().into_bytes().into()
+    }
+
     /// A short digest that identifies a resource with its content.
     pub(crate) fn version(&self, spec: &Spec) -> String {
         let mut digest = self.digest(&self.canonical(spec));

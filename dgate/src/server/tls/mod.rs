@@ -89,6 +89,10 @@ impl DefaultCertificate {
         Self(Arc::new(ArcSwapOption::new(keys.map(Arc::new))))
     }
 
+    pub(crate) fn get(&self) -> Option<Served> {
+        self.0.load().as_ref().map(|keys| keys.0.clone())
+    }
+
     /// Replaces the certificate for new handshakes. An unchanged certificate keeps its sessions.
     pub(crate) fn set(&self, keys: Option<TlsKeys>) {
         let known = self.0.load();
@@ -172,7 +176,14 @@ async fn handshake(
     let mut started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let hello = started.client_hello();
     let name = hello.server_name().unwrap_or_default();
+    let protocol = hello.alpn().and_then(|mut all| all.next());
+    let challenge = protocol.and_then(|protocol| host.challenge(name, protocol));
+    let is_challenge = challenge.is_some();
     let chosen = match tls {
+        _ if let Some(config) = challenge => Some(Handshake {
+            config,
+            client_auth: None,
+        }),
         Tls::Domains(default) => {
             host.handshake(name, default.0.load().as_deref().map(|keys| &keys.0))
         }
@@ -187,7 +198,12 @@ async fn handshake(
         started.io.shutdown().await?;
         return Err(error.into());
     };
-    let stream = started.into_stream(chosen.config).await?;
+    let mut stream = started.into_stream(chosen.config).await?;
+    // This handshake has not asked for a client certificate, so no request may follow.
+    if is_challenge {
+        stream.shutdown().await?;
+        return Err("it was the challenge of a certificate authority".into());
+    }
     let session = stream.get_ref().1;
     let version = if session.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
         "TLSv1.2"

@@ -5,6 +5,7 @@
 
 use super::ClientAuth;
 use super::clients::RootsVerifier;
+use super::facts::Facts;
 use crate::snapshot::Snapshot;
 use dgate_core::pem;
 use rustls::ServerConfig;
@@ -18,7 +19,8 @@ use rustls::sign::CertifiedKey;
 use std::sync::{Arc, LazyLock};
 
 /// Shared by all domains.
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(default_provider()));
+pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(default_provider()));
 
 /// Why a certificate cannot be used. The messages never contain the text of a key.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +42,7 @@ pub enum TlsError {
 pub struct Served {
     pub(crate) cert: Arc<CertifiedKey>,
     pub(crate) config: Arc<ServerConfig>,
+    pub(crate) facts: Option<Arc<Facts>>,
 }
 
 impl Served {
@@ -62,6 +65,7 @@ impl Served {
                 TlsError::Certificate(format!("the first certificate is not valid: {e}"))
             })?;
         }
+        let facts = chain.first().and_then(|leaf| Facts::of(leaf)).map(Arc::new);
         let cert = CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| {
             TlsError::Key(match error {
                 rustls::Error::InconsistentKeys(_) => {
@@ -72,11 +76,15 @@ impl Served {
         })?;
         let cert = Arc::new(cert);
         let config = config(None, Some(cert.clone()))?;
-        Ok(Self { cert, config })
+        Ok(Self {
+            cert,
+            config,
+            facts,
+        })
     }
 
     /// Whether clients accept the certificate for this name. `*` matches one label (RFC 9525 §6.3).
-    fn is_for(&self, name: &str) -> bool {
+    pub(crate) fn is_for(&self, name: &str) -> bool {
         let leaf = self.cert.cert.first().map(ParsedCertificate::try_from);
         let (Some(Ok(leaf)), Ok(name)) = (leaf, ServerName::try_from(name)) else {
             return false;
@@ -141,10 +149,24 @@ impl Snapshot {
     /// Chooses the configuration for a client that requests `name`, which may be empty. `None` if there is no
     /// certificate.
     pub fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake> {
+        self.handshake_with(name, None, default)
+    }
+
+    /// The certificate of a domain that clients accept for a name.
+    pub(crate) fn own_certificate(&self, name: &str) -> Option<&Served> {
         let of = |tls: &Arc<DomainTls>| tls.served.as_ref().is_some_and(|s| s.is_for(name));
-        let valid = self.certificates.find_if(name, of);
-        let valid = valid.and_then(|tls| tls.served.as_ref());
-        let served = valid
+        self.certificates.find_if(name, of)?.served.as_ref()
+    }
+
+    /// Like [`Self::handshake`], with an automatic certificate for the name.
+    pub(crate) fn handshake_with(
+        &self,
+        name: &str,
+        automatic: Option<&Served>,
+        default: Option<&Served>,
+    ) -> Option<Handshake> {
+        let served = (self.own_certificate(name))
+            .or(automatic)
             .or_else(|| default.filter(|served| served.is_for(name)))
             // If the certificate is for another name, the client decides whether to accept it.
             .or_else(|| self.certificates.find(name)?.served.as_ref())

@@ -6,12 +6,18 @@
 #[cfg(feature = "tls")]
 mod clients;
 #[cfg(feature = "tls")]
+mod facts;
+#[cfg(feature = "tls")]
 mod handshake;
 
 use std::sync::Arc;
 
 #[cfg(feature = "tls")]
+pub(crate) use facts::Facts;
+#[cfg(feature = "tls")]
 pub(super) use handshake::Mutual;
+#[cfg(feature = "tls")]
+pub(crate) use handshake::PROVIDER;
 #[cfg(feature = "tls")]
 pub use handshake::{DomainTls, Handshake, Served, TlsError};
 

@@ -30,6 +30,17 @@ impl KeptCertificate {
     }
 }
 
+#[cfg(feature = "tls")]
+impl super::Snapshot {
+    /// The domains with a `cert`.
+    pub(crate) fn own_certificates(
+        &self,
+    ) -> impl Iterator<Item = (&Domain, &super::super::certificates::Served)> {
+        let all = self.kept.certificates.values();
+        all.filter_map(|kept| Some((kept.domain()?, kept.made.tls.as_ref()?.served.as_ref()?)))
+    }
+}
+
 impl Run<'_> {
     /// Compiles the TLS settings of a domain. The result is empty without such settings, or if they are invalid.
     pub(super) fn certificate(&mut self, key: &Key, stored: &Arc<Stored>, spec: &Domain) -> Made {
@@ -162,11 +173,8 @@ fn validity(served: &super::super::certificates::Served) -> Option<String> {
     use time::OffsetDateTime;
     use time::format_description::well_known::Rfc3339;
 
-    let leaf = served.cert.cert.first()?;
-    let (_, leaf) = x509_parser::parse_x509_certificate(leaf).ok()?;
-    let now = OffsetDateTime::now_utc();
-    let (from, until) = (leaf.validity.not_before, leaf.validity.not_after);
-    let (from, until) = (from.to_datetime(), until.to_datetime());
+    let (facts, now) = (served.facts.as_ref()?, OffsetDateTime::now_utc());
+    let (from, until) = (facts.not_before, facts.not_after);
     let text = |t: OffsetDateTime| t.format(&Rfc3339).unwrap_or_default();
     if now > until {
         Some(format!("the certificate expired at {}", text(until)))

@@ -7,6 +7,7 @@ mod matching;
 mod modules;
 mod notices;
 mod path_rules;
+mod plugin_paths;
 mod plugins;
 mod references;
 mod rollouts;
@@ -69,10 +70,12 @@ pub struct Compiler {
     upstream_layers: Vec<PipelineLayer>,
     /// Changes with the global settings. Routes of another generation are not reused.
     generation: u64,
-    /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next field.
+    /// Whether the process is known to have no HTTPS listener. Only warnings depend on this and on the next fields.
     pub(crate) lacks_tls: bool,
     /// Whether a trusted proxy may serve HTTPS instead.
     pub(crate) has_proxy_in_front: bool,
+    /// Whether the process has started with `proxy.tls.acme`.
+    pub(crate) has_acme: bool,
 }
 
 /// An error in the configuration.
@@ -151,6 +154,7 @@ impl Compiler {
             generation: 0,
             lacks_tls: false,
             has_proxy_in_front: false,
+            has_acme: false,
         }
     }
 

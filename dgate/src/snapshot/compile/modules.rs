@@ -71,6 +71,18 @@ impl KeptModules {
     }
 }
 
+#[cfg(feature = "js")]
+impl super::Snapshot {
+    /// A module of the live version.
+    pub(crate) fn module(&self, key: &Key) -> Option<Arc<crate::js::JsModule>> {
+        self.kept
+            .modules
+            .get(&key.namespace)?
+            .compiled
+            .get(&key.name)
+    }
+}
+
 impl Run<'_> {
     /// Compiles the modules of all namespaces.
     pub(super) fn modules(&mut self) {

@@ -5,6 +5,7 @@ use super::super::domain::{DomainPattern, DomainTable};
 use super::super::router::HostRouter;
 use super::super::{Site, Table};
 use super::certificates::Made;
+use super::plugin_paths::PluginPaths;
 use super::{Declared, Run};
 use crate::resource::{Key, Kind, Spec};
 use dgate_core::plugin::{Plugged, Setup};
@@ -70,9 +71,11 @@ impl Run<'_> {
             self.kept.tables.insert(namespace.to_owned(), same.clone());
             return;
         }
-        let mut entries = Vec::new();
+        let (mut entries, mut of_plugins) = (Vec::new(), PluginPaths::default());
         for (route, spec, key) in routes {
-            entries.extend(self.matching(key, spec).entries(&spec.name, &route));
+            let matching = self.matching(key, spec);
+            entries.extend(matching.entries(&spec.name, &route));
+            entries.extend(of_plugins.entries(&route, &matching.hosts));
         }
         for (matching, route) in own {
             entries.extend(matching.entries(&route.info.name, route));

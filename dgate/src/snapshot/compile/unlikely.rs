@@ -3,6 +3,7 @@
 
 use super::{Compiler, Warning};
 use crate::config::{PluginUse, text};
+use crate::resource::pattern::host::DomainPattern;
 use crate::resource::pattern::path_regex::has_regex;
 use crate::resource::{Domain, Key, Kind, Route, Service, Spec, State};
 
@@ -48,7 +49,12 @@ fn resource(compiler: &Compiler, spec: &Spec, found: &mut Vec<String>) {
         }
         Spec::Domain(spec) => domain(compiler, spec, found),
         Spec::Service(spec) => service(spec, found),
-        Spec::Route(spec) => route(spec, found),
+        Spec::Route(spec) => {
+            route(spec, found);
+            if compiler.has_acme {
+                found.extend(without_certificate(&spec.hosts));
+            }
+        }
         _ => {}
     }
 }
@@ -67,6 +73,9 @@ fn secret_data(data: &str) -> Option<String> {
 fn domain(compiler: &Compiler, domain: &Domain, found: &mut Vec<String>) {
     for pattern in &domain.patterns {
         found.extend(item(pattern));
+    }
+    if compiler.has_acme && domain.acme && domain.cert.is_none() {
+        found.extend(without_certificate(&domain.patterns));
     }
     if !compiler.lacks_tls {
         return;
@@ -88,6 +97,16 @@ fn domain(compiler: &Compiler, domain: &Domain, found: &mut Vec<String>) {
             fields.join(" and ")
         ));
     }
+}
+
+/// Warnings about the host patterns that `proxy.tls.acme` leaves out.
+fn without_certificate(patterns: &[String]) -> impl Iterator<Item = String> {
+    let is_left_out = |text: &&String| {
+        DomainPattern::parse(text).is_ok_and(|pattern| !pattern.is_certificate_name())
+    };
+    patterns.iter().filter(is_left_out).map(|text| {
+        format!("`{text}` gets no automatic certificate: that needs a name such as `example.com` or `*.example.com`")
+    })
 }
 
 fn service(service: &Service, found: &mut Vec<String>) {

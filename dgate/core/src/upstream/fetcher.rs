@@ -1,0 +1,100 @@
+//! [`Fetcher`]: a client for the gateway's own short requests, such as those to an identity provider.
+
+use super::{TlsConfig, Upstream, Via};
+use crate::body::{Body, BoxError};
+use crate::error::Error;
+use crate::exchange::random_id;
+use crate::target::Target;
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use std::time::Duration;
+
+const USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("dgate/", env!("CARGO_PKG_VERSION")));
+
+/// Sends requests to absolute URLs, and reads whole responses. It follows no redirects, and does not retry.
+///
+/// ```no_run
+/// use dgate_core::upstream::{Fetcher, TlsConfig};
+/// # async fn run() -> Result<(), dgate_core::BoxError> {
+/// let fetcher = Fetcher::new(TlsConfig::default(), std::time::Duration::from_secs(5), 64 * 1024)?;
+/// let response = fetcher.send(http::Request::get("https://id.example.com/keys").body("".into())?).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct Fetcher {
+    client: Upstream,
+    timeout: Duration,
+    max_body: usize,
+}
+
+impl Fetcher {
+    /// `timeout` covers a request with its whole response. `max_body` is in bytes.
+    ///
+    /// # Errors
+    /// The TLS settings are invalid.
+    pub fn new(tls: TlsConfig, timeout: Duration, max_body: usize) -> Result<Self, BoxError> {
+        // The server may be behind this gateway, which would take its own name in `Via` for a loop.
+        let name = format!("dgate-client-{}", random_id().to_str()?);
+        let client = Upstream::builder()
+            .tls(tls)
+            .via(Via::new(&name).ok_or("invalid name for Via")?)
+            .hide_dgate_headers(true)
+            .rewrite_location(false)
+            .build()?;
+        Ok(Self {
+            client,
+            timeout,
+            max_body,
+        })
+    }
+
+    /// Sends a request. A response with any status is a success.
+    ///
+    /// # Errors
+    /// The URL is invalid, there is no complete response in time, or its body is too large. The message has the cause.
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        let result = tokio::time::timeout(self.timeout, self.exchange(request)).await;
+        result.map_err(|_| format!("no response within {:?}", self.timeout))?
+    }
+
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        let (mut head, body) = request.into_parts();
+        let (Some(scheme), Some(authority)) = (head.uri.scheme_str(), head.uri.authority()) else {
+            return Err("expected a URL with scheme and host: https://…".into());
+        };
+        let target: Target = format!("{scheme}://{authority}").parse()?;
+        head.uri = match head.uri.query() {
+            Some(query) => format!("{}?{query}", head.uri.path()).parse()?,
+            None => head.uri.path().parse()?,
+        };
+        head.headers.entry(header::USER_AGENT).or_insert(USER_AGENT);
+        // Without this header, a server can choose any coding (RFC 9110 §12.5.3).
+        let identity = HeaderValue::from_static("identity");
+        head.headers.insert(header::ACCEPT_ENCODING, identity);
+        let request = Request::from_parts(head, Body::from(body));
+        let response = self
+            .client
+            .send_to(target, request)
+            .await
+            .map_err(explained)?;
+        let (head, body) = response.into_parts();
+        match Limited::new(body, self.max_body).collect().await {
+            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+            Err(error) if error.is::<LengthLimitError>() => {
+                Err(format!("the response is larger than {} bytes", self.max_body).into())
+            }
+            Err(error) => Err(explained(error)),
+        }
+    }
+}
+
+/// The message of an [`Error`] is for clients, and leaves out the cause.
+fn explained(error: BoxError) -> BoxError {
+    let error = Error::classify(error);
+    error
+        .cause_text()
+        .unwrap_or_else(|| error.to_string())
+        .into()
+}

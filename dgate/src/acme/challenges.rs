@@ -1,0 +1,63 @@
+//! The responses to the challenges HTTP-01 (RFC 8555 §8.3) and TLS-ALPN-01 (RFC 8737), on every node.
+
+use super::Acme;
+use crate::snapshot::certificates::PROVIDER;
+use dgate_core::BoxError;
+use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
+
+/// The start of the paths of HTTP-01.
+pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
+/// The protocol of TLS-ALPN-01.
+pub(crate) const ALPN: &[u8] = b"acme-tls/1";
+
+impl Acme {
+    /// The body for a token of HTTP-01. `None` if the token is not of this gateway.
+    pub(crate) fn http_challenge(&self, token: &str) -> Option<String> {
+        let has_token = |text: &str| {
+            text.split_once('.')
+                .is_some_and(|(known, _)| known == token)
+        };
+        let found = self
+            .records
+            .challenges
+            .find(|challenge| has_token(&challenge.key_authorization))?;
+        Some(found.key_authorization.clone())
+    }
+
+    /// The configuration for a handshake of TLS-ALPN-01. `None` if the name has no open challenge.
+    pub(crate) fn tls_challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
+        let challenge = self.records.challenges.get(name)?;
+        let make = || {
+            let made = config(name, &challenge.key_authorization);
+            made.inspect_err(|error| tracing::error!(name, %error, "cannot answer a challenge"))
+                .ok()
+        };
+        challenge.tls.get_or_init(make).clone()
+    }
+}
+
+fn config(name: &str, key_authorization: &str) -> Result<Arc<ServerConfig>, BoxError> {
+    let mut params = CertificateParams::new([name.to_owned()])?;
+    params.custom_extensions = vec![CustomExtension::new_acme_identifier(&Sha256::digest(
+        key_authorization,
+    ))];
+    let key = KeyPair::generate()?;
+    let chain = vec![params.self_signed(&key)?.into()];
+    // `CertifiedKey::from_der` rejects the certificate, because the extension is critical.
+    let key = PROVIDER
+        .key_provider
+        .load_private_key(PrivateKeyDer::try_from(key.serialize_der())?)?;
+    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+            chain, key,
+        ))));
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    Ok(Arc::new(config))
+}

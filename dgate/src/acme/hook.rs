@@ -1,0 +1,182 @@
+//! Calls `dns_hook`, which sets and removes the DNS record that proves control of a name.
+
+use super::Acme;
+use super::failure::Failure;
+use super::settings::Hook;
+use crate::resource::Key;
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
+
+/// The time for one call, which includes the wait for name servers.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// How much of the end of a program's output an error quotes, in bytes.
+const QUOTED: usize = 800;
+
+/// The error of a wildcard without a hook.
+pub(super) const MISSING: &str = "a wildcard needs `proxy.tls.acme.dns_hook`";
+
+/// Whether authorities accept only DNS-01 for a name.
+pub(super) fn is_needed(name: &str) -> bool {
+    name.starts_with("*.")
+}
+
+/// There is one record at a time, also across a reload, because hooks may rewrite a whole zone.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// The DNS record of a challenge. It is removed even if its order is cancelled.
+pub(super) struct Record(Option<Open>);
+
+struct Open {
+    acme: Arc<Acme>,
+    name: String,
+    value: String,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl Record {
+    /// Waits until the previous record is removed.
+    pub(super) async fn new(acme: &Arc<Acme>, name: &str, value: String) -> Self {
+        Self(Some(Open {
+            _turn: TURN.lock().await,
+            acme: acme.clone(),
+            name: name.to_owned(),
+            value,
+        }))
+    }
+
+    pub(super) async fn present(&self) -> Result<(), Failure> {
+        match &self.0 {
+            Some(open) => call(&open.acme, "present", &open.name, &open.value).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn remove(mut self) {
+        if let Some(open) = self.0.take() {
+            let _ = tokio::spawn(open.remove()).await;
+        }
+    }
+}
+
+impl Open {
+    async fn remove(self) {
+        if let Err(error) = call(&self.acme, "cleanup", &self.name, &self.value).await {
+            tracing::warn!(name = self.name, %error, "cannot remove the response to a challenge");
+        }
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if let (Some(open), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            runtime.spawn(open.remove());
+        }
+    }
+}
+
+/// The processes of a call that has not ended. A script that is killed would leave its commands running.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(leader) = self.0 {
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
+    }
+}
+
+/// `action` is `present` or `cleanup`.
+async fn call(acme: &Acme, action: &'static str, name: &str, value: &str) -> Result<(), Failure> {
+    let record = format!("_acme-challenge.{}.", name.trim_start_matches("*."));
+    let work = async {
+        match &acme.settings.hook {
+            Some(Hook::Program(path)) => run(path, [action, &record, value]).await,
+            Some(Hook::Module(key)) => {
+                call_module(acme, key, action, (record, value.to_owned())).await
+            }
+            None => Err(MISSING.to_owned()),
+        }
+    };
+    let result = timeout(TIMEOUT, work).await;
+    let result = result.unwrap_or_else(|_| Err(format!("it has not ended within {TIMEOUT:?}")));
+    result.map_err(|why| Failure::refused(format!("`dns_hook` has failed in `{action}`: {why}")))
+}
+
+async fn run(path: &Path, arguments: [&str; 3]) -> Result<(), String> {
+    let mut command = Command::new(path);
+    command
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0);
+    // The program needs the credentials of the DNS provider, but not those of the gateway.
+    for (name, _) in
+        std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DGATE_"))
+    {
+        command.env_remove(name);
+    }
+    let failed = |error: std::io::Error| format!("cannot run {}: {error}", path.display());
+    let mut child = command.spawn().map_err(failed)?;
+    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let status = {
+        let mut read = std::pin::pin!(async {
+            tokio::join!(tail(stdout, &mut output), tail(stderr, &mut errors))
+        });
+        tokio::select! {
+            _ = &mut read => child.wait().await,
+            // A process that it has left in the background may keep the pipes open.
+            status = child.wait() => {
+                let _ = timeout(Duration::from_millis(200), read).await;
+                status
+            }
+        }
+    };
+    group.0 = None;
+    let status = status.map_err(failed)?;
+    let said = if errors.is_empty() { output } else { errors };
+    let said = String::from_utf8_lossy(&said);
+    let words: Vec<_> = said.split_whitespace().collect();
+    match status.success() {
+        true => Ok(()),
+        false => Err(format!("{} ({status})", words.join(" "))),
+    }
+}
+
+/// Reads a pipe to its end, and keeps the last bytes.
+async fn tail(pipe: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+    let Some(mut pipe) = pipe else { return };
+    while pipe.read_buf(kept).await.is_ok_and(|read| read > 0) {
+        kept.drain(..kept.len().saturating_sub(QUOTED));
+        kept.reserve(8 * QUOTED);
+    }
+}
+
+#[cfg(feature = "js")]
+async fn call_module(
+    acme: &Acme,
+    key: &Key,
+    action: &'static str,
+    texts: (String, String),
+) -> Result<(), String> {
+    let module = acme.control.snapshot().load().module(key);
+    module
+        .ok_or_else(|| format!("module `{}` does not exist", key.path()))?
+        .call(action, texts)
+        .await
+}
+
+#[cfg(not(feature = "js"))]
+async fn call_module(_: &Acme, _: &Key, _: &str, _: (String, String)) -> Result<(), String> {
+    Err("this build has no module runtime: build with feature `js`".to_owned())
+}

@@ -1,0 +1,183 @@
+//! Automatic certificates (ACME, RFC 8555). Everything that must survive a restart is a record of the ledger. So one node
+//! orders, and all nodes answer challenges and serve the certificates.
+//!
+//! - `settings`, `names`: the configuration, and the names that need a certificate
+//! - `records`, `schedule`: what is stored, and when a name is due
+//! - `authority`, `transport`, `order`, `hook`, `local`: the ways to a certificate
+//! - `supervisor`: the task that starts orders
+//! - `challenges`, `status`: what listeners and the Admin API read
+
+mod authority;
+mod challenges;
+mod failure;
+mod hook;
+mod local;
+mod names;
+mod order;
+mod records;
+mod schedule;
+mod settings;
+mod status;
+mod supervisor;
+mod transport;
+
+pub(crate) use challenges::{ALPN, PATH};
+pub(crate) use names::is_loopback;
+pub(crate) use settings::Settings;
+pub(crate) use status::Status;
+
+use crate::control::Control;
+use crate::resource::State;
+use crate::snapshot::certificates::Served;
+use arc_swap::ArcSwap;
+use dgate_core::BoxError;
+use names::{Names, Wanted};
+use parking_lot::Mutex;
+use records::{Certificate, Records};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
+use time::{Duration, OffsetDateTime};
+use tokio::task::JoinHandle;
+
+/// The automatic certificates of a gateway.
+pub(crate) struct Acme {
+    control: Arc<Control>,
+    settings: Settings,
+    records: Records,
+    view: ArcSwap<View>,
+    /// Held while the view is replaced.
+    refreshing: Mutex<()>,
+}
+
+/// The names and certificates at one moment.
+#[derive(Default)]
+struct View {
+    state: Weak<State>,
+    /// [`Acme::version`].
+    version: u64,
+    names: Arc<Names>,
+    /// The names that need no certificate of their own at present.
+    covered: HashSet<String>,
+    /// By name. The empty name is for clients that connect to an IP address.
+    served: HashMap<String, Arc<Certificate>>,
+}
+
+impl View {
+    /// The names that need a certificate, in alphabetical order.
+    fn wanted(&self) -> impl Iterator<Item = (&String, &Wanted)> {
+        let all = self.names.wanted.iter();
+        all.filter(|(name, _)| !self.covered.contains(*name))
+    }
+}
+
+/// Orders and renews certificates until it is dropped.
+pub(crate) struct Running {
+    pub(crate) acme: Arc<Acme>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Acme {
+    /// Reads the stored certificates, and starts the supervisor on the current runtime.
+    ///
+    /// # Errors
+    /// The storage cannot be read.
+    pub(crate) async fn start(
+        control: Arc<Control>,
+        settings: Settings,
+    ) -> Result<Running, BoxError> {
+        let acme = Arc::new(Self {
+            records: Records::open(control.ledger())?,
+            control,
+            settings,
+            view: ArcSwap::default(),
+            refreshing: Mutex::default(),
+        });
+        acme.refresh();
+        supervisor::make_local_certificates(&acme).await;
+        let task = tokio::spawn(supervisor::run(acme.clone()));
+        Ok(Running { acme, task })
+    }
+
+    /// The certificate for the server name of a handshake. A local one gives way to a `default` that fits.
+    pub(crate) fn find(&self, name: &str, default: Option<&Served>) -> Option<Served> {
+        let view = self.view.load();
+        let name = name.trim_end_matches('.');
+        let wildcard = || view.served.get(&names::wildcard_of(name)?);
+        let found = view.served.get(name).or_else(wildcard)?;
+        let gives_way =
+            found.is_local() && default.is_some_and(|own| name.is_empty() || own.is_for(name));
+        found.served().filter(|_| !gives_way).cloned()
+    }
+
+    /// Grows with each change of the records on which the view depends.
+    fn version(&self) -> u64 {
+        self.records.certificates.version() + self.records.failures.version()
+    }
+
+    /// Whether the hosts of a wildcard can rely on it. A failure is written at least once a day, which repeats this question.
+    fn is_reliable(&self, wildcard: &str) -> bool {
+        let soon = OffsetDateTime::now_utc() + Duration::days(2);
+        let certificate = self.records.certificates.get(wildcard);
+        self.records.failures.get(wildcard).is_none()
+            || certificate
+                .is_some_and(|known| known.facts().is_some_and(|facts| facts.not_after > soon))
+    }
+
+    fn is_current(&self, view: &View) -> bool {
+        std::ptr::eq(view.state.as_ptr(), &*self.control.state()) && view.version == self.version()
+    }
+
+    /// Brings the view up to date, and returns it. The time grows with the number of names.
+    fn refresh(&self) -> Arc<View> {
+        let _turn = self.refreshing.lock();
+        let old = self.view.load_full();
+        if self.is_current(&old) {
+            return old;
+        }
+        let (state, version) = (self.control.state(), self.version());
+        let names = match std::ptr::eq(old.state.as_ptr(), &*state) {
+            true => old.names.clone(),
+            false => Arc::new(Names::of(
+                &state,
+                &self.control.snapshot().load(),
+                &self.settings,
+            )),
+        };
+        let stored = |name: &String| Some((name.clone(), self.records.certificates.get(name)?));
+        let mut served: HashMap<_, _> = names.wanted.keys().filter_map(stored).collect();
+        let mut covered = HashSet::new();
+        for (name, cover) in names
+            .covered
+            .iter()
+            .filter(|(_, cover)| self.is_reliable(cover))
+        {
+            // A name keeps its own certificate until the wildcard has one.
+            if served.contains_key(cover) {
+                served.remove(name);
+            }
+            covered.insert(name.clone());
+        }
+        let mut of_addresses = names
+            .wanted
+            .keys()
+            .filter(|name| names::serves_addresses(name));
+        if let Some(first) = of_addresses.find_map(|name| served.get(name)) {
+            served.insert(String::new(), first.clone());
+        }
+        let view = Arc::new(View {
+            state: Arc::downgrade(&state),
+            version,
+            names,
+            covered,
+            served,
+        });
+        self.view.store(view.clone());
+        view
+    }
+}

@@ -1,0 +1,301 @@
+//! One attempt to get a certificate from the authority: an order for each type of challenge, until one succeeds.
+
+use super::authority::{Authority, identifier};
+use super::failure::{Failure, FailureKind};
+use super::hook;
+use super::records::{Certificate, Challenge};
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use std::sync::OnceLock;
+use std::time::Duration;
+use time::OffsetDateTime;
+use tokio::time::{Instant, sleep};
+
+/// The time that the authority has for a validation, and again for signing.
+const PATIENCE: Duration = Duration::from_secs(300);
+/// The first and the longest pause between two questions about an order.
+const POLL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+
+/// Gets a certificate for a name. It replaces `old`.
+pub(super) async fn obtain(
+    authority: &Authority,
+    name: &str,
+    old: Option<&Certificate>,
+) -> Result<Certificate, Failure> {
+    let has_hook = authority.acme.settings.hook.is_some();
+    let kinds = [
+        (ChallengeType::Http01, "HTTP-01", !hook::is_needed(name)),
+        (
+            ChallengeType::TlsAlpn01,
+            "TLS-ALPN-01",
+            !hook::is_needed(name),
+        ),
+        (ChallengeType::Dns01, "DNS-01", has_hook),
+    ];
+    let (mut reasons, mut worst, mut retry_after) = (Vec::new(), FailureKind::Refused, None);
+    for (kind, label, _) in kinds.iter().filter(|(.., is_possible)| *is_possible) {
+        // A failed challenge ends its order.
+        let validated = async {
+            let mut order = place(authority, name, old)
+                .await
+                .map_err(|failure| (failure, false))?;
+            match validate(authority, &mut order, name, kind).await {
+                Ok(()) => Ok(order),
+                Err(failure) => Err((failure, true)),
+            }
+        };
+        let (failure, is_placed) = match validated.await {
+            Ok(order) => return finalize(authority, order, name).await,
+            Err(failed) => failed,
+        };
+        let goes_on =
+            is_placed && matches!(failure.kind, FailureKind::Refused | FailureKind::Unproven);
+        if !goes_on && (reasons.is_empty() || failure.kind == FailureKind::Limited) {
+            return Err(failure);
+        }
+        // A failed validation counts against the limits, whatever happens after it.
+        if failure.kind == FailureKind::Unproven {
+            worst = failure.kind;
+        }
+        retry_after = retry_after.max(failure.retry_after);
+        reasons.push(format!("{label}: {failure}"));
+        if !goes_on {
+            break;
+        }
+    }
+    Err(Failure {
+        retry_after,
+        ..Failure::new(worst, reasons.join("; "))
+    })
+}
+
+/// Places an order, with a new account if the authority has lost or closed the stored one.
+async fn place(
+    authority: &Authority,
+    name: &str,
+    old: Option<&Certificate>,
+) -> Result<Order, Failure> {
+    let account = authority.account().await?;
+    let directory = authority.acme.settings.config.url();
+    let old = old.filter(|old| old.directory == directory);
+    match place_as(&account, name, old).await {
+        Err(failure)
+            if failure.kind == FailureKind::UnknownAccount
+                || failure.text.contains("deactivated") =>
+        {
+            place_as(&authority.replace(&account).await?, name, None).await
+        }
+        result => result,
+    }
+}
+
+async fn place_as(
+    account: &Account,
+    name: &str,
+    old: Option<&Certificate>,
+) -> Result<Order, Failure> {
+    let names = [Identifier::Dns(name.to_owned())];
+    if let Some(id) = old.and_then(identifier) {
+        match account
+            .new_order(&NewOrder::new(&names).replaces(id))
+            .await
+            .map_err(Failure::from)
+        {
+            // The authority has no ARI, or does not accept this certificate as the predecessor.
+            Err(failure) if failure.kind == FailureKind::Refused => {}
+            result => return result,
+        }
+    }
+    Ok(account.new_order(&NewOrder::new(&names)).await?)
+}
+
+/// Proves control of the name. The response to the challenge is removed afterwards.
+async fn validate(
+    authority: &Authority,
+    order: &mut Order,
+    name: &str,
+    kind: &ChallengeType,
+) -> Result<(), Failure> {
+    let acme = &authority.acme;
+    let mut authorizations = order.authorizations();
+    let mut authorization = match authorizations.next().await.transpose()? {
+        Some(authorization) if authorization.status != AuthorizationStatus::Valid => authorization,
+        // The authority remembers an earlier proof.
+        _ => return wait_while(order, OrderStatus::Pending).await,
+    };
+    let not_offered = || Failure::refused("the authority does not offer this challenge");
+    let mut challenge = authorization
+        .challenge(kind.clone())
+        .ok_or_else(not_offered)?;
+    let proof = challenge.key_authorization();
+    let (text, value) = (proof.as_str().to_owned(), proof.dns_value());
+    let record = match kind {
+        ChallengeType::Dns01 => Some(hook::Record::new(acme, name, value).await),
+        _ => None,
+    };
+    let mut result = match &record {
+        Some(record) => record.present().await,
+        None => publish(authority, name, text).await,
+    };
+    if result.is_ok() {
+        result = challenge.set_ready().await.map_err(Failure::from);
+    }
+    if result.is_ok() {
+        result = wait_while(order, OrderStatus::Pending).await;
+    }
+    match record {
+        Some(record) => record.remove().await,
+        None => {
+            if let Err(error) = acme.records.challenges.delete(name).await {
+                tracing::warn!(name, %error, "cannot remove the response to a challenge");
+            }
+        }
+    }
+    result
+}
+
+/// Returns when every reachable node answers the challenge.
+async fn publish(
+    authority: &Authority,
+    name: &str,
+    key_authorization: String,
+) -> Result<(), Failure> {
+    let acme = &authority.acme;
+    let challenge = Challenge {
+        key_authorization,
+        tls: OnceLock::new(),
+    };
+    let expires_at = OffsetDateTime::now_utc() + 2 * PATIENCE;
+    acme.records
+        .challenges
+        .put(name, &challenge, Some(expires_at))
+        .await
+        .map_err(Failure::of_storage)?;
+    if let Some(log) = acme.control.ledger().log().cloned() {
+        let _ = tokio::task::spawn_blocking(move || log.spread()).await;
+    }
+    Ok(())
+}
+
+/// Polls an order until it leaves a status. instant-acme's own loop ends at the first lost response.
+async fn wait_while(order: &mut Order, status: OrderStatus) -> Result<(), Failure> {
+    let (deadline, mut pause) = (Instant::now() + PATIENCE, POLL.0);
+    while order.state().status == status {
+        if Instant::now() > deadline {
+            return Err(Failure::refused(format!(
+                "the authority has not finished within {PATIENCE:?}"
+            )));
+        }
+        sleep(pause).await;
+        pause = POLL.1.min(2 * pause);
+        if let Err(failure) = order.refresh().await {
+            wait_out(failure.into(), deadline).await?;
+        }
+    }
+    match order.state().status {
+        OrderStatus::Invalid => Err(reason(order).await),
+        _ => Ok(()),
+    }
+}
+
+/// Waits as long as an authority with an outage asks for. Returns other failures, and those that outlast `deadline`.
+async fn wait_out(failure: Failure, deadline: Instant) -> Result<(), Failure> {
+    let asked = failure.retry_after.map(|at| at - OffsetDateTime::now_utc());
+    let pause = asked
+        .and_then(|pause| pause.try_into().ok())
+        .unwrap_or(Duration::ZERO);
+    if failure.kind != FailureKind::Outage || pause >= deadline - Instant::now() {
+        return Err(failure);
+    }
+    sleep(pause).await;
+    Ok(())
+}
+
+/// Why an order is invalid. Let's Encrypt says it only in the challenge.
+async fn reason(order: &mut Order) -> Failure {
+    let mut problem = order.state().error.clone();
+    if let Some(Ok(mut authorization)) = order.authorizations().next().await
+        && let Ok(state) = authorization.refresh().await
+    {
+        problem = state
+            .challenges
+            .iter()
+            .find_map(|challenge| challenge.error.clone())
+            .or(problem);
+    }
+    let text = problem.map(|problem| Failure::from(&problem).text);
+    Failure::new(
+        FailureKind::Unproven,
+        text.as_deref()
+            .unwrap_or("the authority has rejected the order without a reason"),
+    )
+}
+
+/// Has a new key signed.
+async fn finalize(
+    authority: &Authority,
+    mut order: Order,
+    name: &str,
+) -> Result<Certificate, Failure> {
+    let (key, request) = signing_request(name)
+        .map_err(|error| Failure::refused(format!("cannot make a key: {error}")))?;
+    // The certificate may exist and count against the limits, so an outage must not lead to a new order soon.
+    let chain = signed(&mut order, &request)
+        .await
+        .map_err(|failure| match failure.kind {
+            FailureKind::Limited => failure,
+            _ => Failure {
+                kind: FailureKind::Refused,
+                ..failure
+            },
+        })?;
+    let certificate = Certificate::new(chain, key, authority.acme.settings.config.url());
+    match certificate.served() {
+        Some(served)
+            if served.is_for(&name.replace('*', "any-name")) && certificate.facts().is_some() =>
+        {
+            Ok(certificate)
+        }
+        _ => Err(Failure::refused(
+            "the authority has sent a certificate that does not fit the name or the key",
+        )),
+    }
+}
+
+/// A new key in PEM, and its request. instant-acme would lose its own key with a lost response.
+fn signing_request(name: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
+    let (mut params, key) = (
+        CertificateParams::new([name.to_owned()])?,
+        KeyPair::generate()?,
+    );
+    params.distinguished_name = DistinguishedName::new();
+    Ok((
+        key.serialize_pem(),
+        params.serialize_request(&key)?.der().to_vec(),
+    ))
+}
+
+/// Gets the chain of a ready order. After a lost response, it continues where the authority is.
+async fn signed(order: &mut Order, request: &[u8]) -> Result<String, Failure> {
+    let (deadline, mut pause, mut is_known) = (Instant::now() + PATIENCE, POLL.0, true);
+    loop {
+        let rest = async {
+            if !is_known {
+                order.refresh().await?;
+            }
+            if order.state().status == OrderStatus::Ready {
+                order.finalize_csr(request).await?;
+            }
+            wait_while(order, OrderStatus::Processing).await?;
+            Ok(order.certificate().await?.unwrap_or_default())
+        };
+        match rest.await {
+            Ok(chain) => return Ok(chain),
+            Err(failure) => wait_out(failure, deadline).await?,
+        }
+        sleep(pause).await;
+        (pause, is_known) = (POLL.1.min(2 * pause), false);
+    }
+}

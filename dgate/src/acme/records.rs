@@ -1,0 +1,272 @@
+//! What is stored: [records](crate::ledger::PLUGIN_RECORDS) of the ledger, with a copy in memory. The ledger encrypts the
+//! collections whose names end with `.sealed`.
+
+use crate::control::{Ledger, PluginRecords};
+use crate::snapshot::certificates::{Facts, Served};
+use dgate_core::BoxError;
+use dgate_core::plugin::{Record, RecordEvent, RecordStore, RecordWatcher};
+use parking_lot::RwLock;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+use time::OffsetDateTime;
+use time::serde::rfc3339;
+use tokio::sync::Notify;
+
+/// The `directory` of a certificate that the gateway has signed.
+pub(super) const LOCAL: &str = "local";
+
+/// All tables. Their ids are the names, except for accounts.
+pub(super) struct Records {
+    pub(super) accounts: Table<Account>,
+    pub(super) certificates: Table<Certificate>,
+    pub(super) challenges: Table<Challenge>,
+    pub(super) failures: Table<Failed>,
+    pub(super) renewals: Table<Renewal>,
+    /// Notified after each change.
+    pub(super) changed: Arc<Notify>,
+}
+
+/// An account at an authority.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Account {
+    pub(super) email: Option<String>,
+    /// The address of the account with its private key, as instant-acme writes them.
+    pub(super) credentials: serde_json::Value,
+}
+
+/// A certificate with its key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Certificate {
+    /// PEM.
+    pub(super) chain: String,
+    key: String,
+    /// The URL of the authority, or [`LOCAL`].
+    pub(super) directory: String,
+    #[serde(with = "rfc3339")]
+    pub(super) obtained: OffsetDateTime,
+    #[serde(skip)]
+    facts: OnceLock<Option<Facts>>,
+    /// Created at the first handshake, so that thousands of certificates do not delay the start.
+    #[serde(skip)]
+    served: OnceLock<Option<Served>>,
+}
+
+/// A challenge that the authority is about to check.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Challenge {
+    pub(super) key_authorization: String,
+    #[serde(skip)]
+    pub(super) tls: OnceLock<Option<Arc<rustls::ServerConfig>>>,
+}
+
+/// The last failed attempt to get a certificate.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Failed {
+    pub(super) error: String,
+    #[serde(with = "rfc3339")]
+    pub(super) next_try: OffsetDateTime,
+    /// An authority, and the time in its `Retry-After` in seconds since 1970.
+    pub(super) asked: Option<(String, i64)>,
+    /// The times of the last two attempts with a failed validation, in the same form. The older one is first.
+    pub(super) unproven: [i64; 2],
+    /// Whether an operator has asked for the renewal.
+    pub(super) requested: bool,
+    /// The number of refusals in a row.
+    pub(super) refusals: u32,
+    /// The number of attempts without a response since the last refusal.
+    pub(super) outages: u32,
+    /// The serial number of the certificate at that time. Another certificate ends the failure.
+    pub(super) serial: Option<String>,
+    /// [`Wanted::inputs`](super::names::Wanted::inputs) at that time.
+    pub(super) inputs: String,
+}
+
+/// A renewal before its usual time.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Renewal {
+    /// An operator wants an attempt now.
+    Requested,
+    /// The authority has suggested this time for a certificate.
+    Suggested {
+        serial: String,
+        #[serde(with = "rfc3339")]
+        at: OffsetDateTime,
+    },
+}
+
+impl Records {
+    pub(super) fn open(ledger: &Arc<Ledger>) -> Result<Self, BoxError> {
+        let changed = Arc::new(Notify::new());
+        Ok(Self {
+            accounts: Table::open("acme.accounts.sealed", ledger, &changed)?,
+            certificates: Table::open("acme.certificates.sealed", ledger, &changed)?,
+            challenges: Table::open("acme.challenges", ledger, &changed)?,
+            failures: Table::open("acme.failures", ledger, &changed)?,
+            renewals: Table::open("acme.renewals", ledger, &changed)?,
+            changed,
+        })
+    }
+
+    /// Grows with each change that can make a name due.
+    pub(super) fn version(&self) -> u64 {
+        self.certificates.version() + self.failures.version() + self.renewals.version()
+    }
+}
+
+impl Certificate {
+    pub(super) fn new(chain: String, key: String, directory: &str) -> Self {
+        Self {
+            chain,
+            key,
+            directory: directory.to_owned(),
+            obtained: OffsetDateTime::now_utc(),
+            facts: OnceLock::new(),
+            served: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        self.directory == LOCAL
+    }
+
+    /// `None` if the chain is invalid.
+    pub(super) fn facts(&self) -> Option<&Facts> {
+        let read = || {
+            Facts::of(
+                dgate_core::pem::certificates(self.chain.as_bytes())
+                    .ok()?
+                    .first()?,
+            )
+        };
+        self.facts.get_or_init(read).as_ref()
+    }
+
+    /// `None` if the chain or the key is invalid.
+    pub(super) fn served(&self) -> Option<&Served> {
+        let read = || Served::from_pem(self.chain.as_bytes(), self.key.as_bytes()).ok();
+        self.served.get_or_init(read).as_ref()
+    }
+}
+
+/// The records of one collection.
+pub(super) struct Table<T> {
+    collection: &'static str,
+    ledger: Arc<Ledger>,
+    rows: Arc<Rows<T>>,
+    _watcher: Arc<RecordWatcher>,
+}
+
+struct Rows<T> {
+    all: RwLock<HashMap<String, Row<T>>>,
+    version: AtomicU64,
+}
+
+struct Row<T> {
+    value: Arc<T>,
+    expires_at: Option<SystemTime>,
+}
+
+impl<T> Row<T> {
+    fn living(&self) -> Option<Arc<T>> {
+        let lives = self.expires_at.is_none_or(|at| at > SystemTime::now());
+        lives.then(|| self.value.clone())
+    }
+}
+
+impl<T: DeserializeOwned> Rows<T> {
+    fn take(&self, event: &RecordEvent) {
+        // An unreadable record counts as missing, so it is replaced.
+        let row = |record: &Record| {
+            let (value, expires_at) = (
+                Arc::new(T::deserialize(&record.data).ok()?),
+                record.expires_at,
+            );
+            Some((record.id.clone(), Row { value, expires_at }))
+        };
+        let mut all = self.all.write();
+        match event {
+            RecordEvent::All(records) => *all = records.iter().filter_map(row).collect(),
+            RecordEvent::Put(record) => {
+                all.remove(&record.id);
+                // Expiries have no events. Before the map grows is rarely enough.
+                if all.len() == all.capacity() {
+                    all.retain(|_, row| row.living().is_some());
+                }
+                all.extend(row(record));
+            }
+            RecordEvent::Deleted(id) => drop(all.remove(id)),
+            _ => {}
+        }
+        self.version.fetch_add(1, SeqCst);
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
+    fn open(
+        collection: &'static str,
+        ledger: &Arc<Ledger>,
+        changed: &Arc<Notify>,
+    ) -> Result<Self, BoxError> {
+        let rows = Arc::new(Rows {
+            all: RwLock::default(),
+            version: AtomicU64::new(0),
+        });
+        let (written, changed) = (rows.clone(), changed.clone());
+        let watcher: Arc<RecordWatcher> = Arc::new(move |event| {
+            written.take(event);
+            changed.notify_one();
+        });
+        ledger.watch_plugin_records(collection, Arc::downgrade(&watcher))?;
+        Ok(Self {
+            collection,
+            ledger: ledger.clone(),
+            rows,
+            _watcher: watcher,
+        })
+    }
+
+    /// The number of changes on this node.
+    pub(super) fn version(&self) -> u64 {
+        self.rows.version.load(SeqCst)
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<Arc<T>> {
+        self.rows.all.read().get(id)?.living()
+    }
+
+    pub(super) fn find(&self, is_it: impl Fn(&T) -> bool) -> Option<Arc<T>> {
+        let all = self.rows.all.read();
+        all.values()
+            .filter(|row| is_it(&row.value))
+            .find_map(Row::living)
+    }
+
+    /// Returns when the record is durable and this node has it.
+    pub(super) async fn put(
+        &self,
+        id: &str,
+        value: &T,
+        expires_at: Option<OffsetDateTime>,
+    ) -> Result<(), BoxError> {
+        let record = Record::new(id, serde_json::to_value(value)?, expires_at.map(Into::into));
+        let (store, collection) = (PluginRecords(self.ledger.clone()), self.collection);
+        tokio::task::spawn_blocking(move || store.put(collection, record)).await?
+    }
+
+    pub(super) async fn delete(&self, id: &str) -> Result<(), BoxError> {
+        if self.get(id).is_none() {
+            return Ok(());
+        }
+        let (store, collection, id) = (
+            PluginRecords(self.ledger.clone()),
+            self.collection,
+            id.to_owned(),
+        );
+        tokio::task::spawn_blocking(move || store.delete(collection, &id)).await?
+    }
+}

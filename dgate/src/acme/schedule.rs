@@ -1,0 +1,268 @@
+//! When a name is due for an order. These functions have no clock and do no I/O.
+
+use super::failure::{Failure, FailureKind};
+use super::names::Wanted;
+use super::records::{Certificate, Failed, LOCAL, Renewal};
+use super::{Acme, hook};
+use crate::snapshot::certificates::Facts;
+use std::sync::Arc;
+use time::{Duration, OffsetDateTime};
+
+/// The first and the longest pause after a refusal. An attempt has up to three validations. Let's Encrypt allows five
+/// failed ones at once, and then one every 12 minutes.
+const AFTER_REFUSAL: (Duration, Duration) = (Duration::minutes(20), Duration::DAY);
+/// The same for an authority that does not respond.
+const AFTER_OUTAGE: (Duration, Duration) = (Duration::seconds(5), Duration::HOUR);
+/// The longest `Retry-After` that counts. The limits of Let's Encrypt last a week at most.
+const LONGEST_WAIT: Duration = Duration::WEEK;
+
+/// What is known about a name, and what follows from it.
+pub(super) struct Plan {
+    pub(super) certificate: Option<Arc<Certificate>>,
+    /// `None` without a certificate of the configured authority.
+    pub(super) renew_at: Option<OffsetDateTime>,
+    /// The last failure with this certificate.
+    pub(super) failed: Option<Arc<Failed>>,
+    /// Whether an operator has asked for a renewal that has not succeeded yet.
+    requested: bool,
+    /// The time of the next attempt. `None` for a wildcard without a hook.
+    pub(super) due: Option<OffsetDateTime>,
+}
+
+impl Acme {
+    pub(super) fn plan(&self, name: &str, wanted: &Wanted) -> Plan {
+        let directory = if wanted.local {
+            LOCAL
+        } else {
+            self.settings.config.url()
+        };
+        let certificate = self.records.certificates.get(name);
+        let facts = certificate
+            .as_ref()
+            .and_then(|certificate| certificate.facts());
+        let renewal = self.records.renewals.get(name);
+        let current = certificate
+            .as_ref()
+            .filter(|certificate| certificate.directory == directory);
+        let renew_at = current.zip(facts).map(|(certificate, facts)| {
+            let usual = usual_renewal(facts, certificate.obtained);
+            match renewal.as_deref() {
+                Some(Renewal::Suggested { serial, at }) if *serial == facts.serial => {
+                    usual.min(*at)
+                }
+                _ => usual,
+            }
+        });
+        let failed = self.records.failures.get(name);
+        let failed =
+            failed.filter(|failed| failed.serial.as_ref() == facts.map(|facts| &facts.serial));
+        let is_asked_now = matches!(renewal.as_deref(), Some(Renewal::Requested));
+        let requested = is_asked_now || failed.as_ref().is_some_and(|failed| failed.requested);
+        let again = failed
+            .as_ref()
+            .map(|failed| next_try(failed, wanted, directory));
+        let due = again
+            .max(renew_at.filter(|_| !requested))
+            .filter(|_| !is_asked_now);
+        let is_possible = wanted.local || !hook::is_needed(name) || self.settings.hook.is_some();
+        Plan {
+            due: is_possible.then_some(due.unwrap_or(OffsetDateTime::UNIX_EPOCH)),
+            certificate,
+            renew_at,
+            failed,
+            requested,
+        }
+    }
+}
+
+/// A changed configuration ends the pause after a failure, but causes only two attempts with failed validations in an hour.
+fn next_try(failed: &Failed, wanted: &Wanted, directory: &str) -> OffsetDateTime {
+    let time = |seconds| OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
+    let asked = failed.asked.as_ref().filter(|(by, _)| by == directory);
+    let own = match failed.inputs == wanted.inputs {
+        true => failed.next_try,
+        false => failed
+            .next_try
+            .min(time(failed.unproven[0].saturating_add(3600))),
+    };
+    asked.map_or(own, |(_, at)| own.max(time(*at)))
+}
+
+impl Plan {
+    pub(super) fn facts(&self) -> Option<&Facts> {
+        self.certificate.as_ref()?.facts()
+    }
+
+    /// The record of a failure at `now`, at the authority `directory`.
+    pub(super) fn after(
+        &self,
+        failure: Failure,
+        wanted: &Wanted,
+        directory: &str,
+        now: OffsetDateTime,
+    ) -> Failed {
+        let is_unproven = failure.kind == FailureKind::Unproven;
+        let before = self.failed.as_ref();
+        let unproven = before.map_or([i64::MIN; 2], |failed| failed.unproven);
+        let before = before.filter(|failed| is_unproven || failed.inputs == wanted.inputs);
+        let (refusals, outages) = before.map_or((0, 0), |failed| (failed.refusals, failed.outages));
+        let (pause, refusals, outages) = match failure.kind {
+            FailureKind::Outage => (
+                doubled(AFTER_OUTAGE, outages),
+                refusals,
+                outages.saturating_add(1),
+            ),
+            _ => (
+                doubled(AFTER_REFUSAL, refusals),
+                refusals.saturating_add(1),
+                0,
+            ),
+        };
+        let asked = failure.retry_after.map(|at| at.min(now + LONGEST_WAIT));
+        let whole = |at: OffsetDateTime| at.unix_timestamp() + i64::from(at.nanosecond() > 0);
+        Failed {
+            error: failure.text,
+            next_try: asked.unwrap_or(now).max(now + pause),
+            asked: asked.map(|at| (directory.to_owned(), whole(at))),
+            unproven: if is_unproven {
+                [unproven[1], now.unix_timestamp()]
+            } else {
+                unproven
+            },
+            requested: self.requested,
+            refusals,
+            outages,
+            serial: self.facts().map(|facts| facts.serial.clone()),
+            inputs: wanted.inputs.clone(),
+        }
+    }
+}
+
+fn doubled((first, longest): (Duration, Duration), times: u32) -> Duration {
+    (first * 2_i32.pow(times.min(16))).min(longest)
+}
+
+/// After two thirds of the lifetime. A certificate that arrives later than that is kept for a while, because otherwise
+/// orders would follow each other without a pause.
+pub(super) fn usual_renewal(facts: &Facts, obtained: OffsetDateTime) -> OffsetDateTime {
+    let third = (facts.not_after - facts.not_before) / 3_i32;
+    (facts.not_after - third).max(obtained + third.clamp(Duration::seconds(5), Duration::HOUR))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resource::Key;
+
+    const START: OffsetDateTime = OffsetDateTime::UNIX_EPOCH;
+
+    const AUTHORITY: &str = "https://ca.test";
+
+    fn wanted(inputs: &str) -> Wanted {
+        Wanted {
+            owner: Key::namespace("a"),
+            local: false,
+            inputs: inputs.to_owned(),
+        }
+    }
+
+    fn plan() -> Plan {
+        Plan {
+            certificate: None,
+            renew_at: None,
+            failed: None,
+            requested: false,
+            due: None,
+        }
+    }
+
+    #[test]
+    fn changes_of_the_configuration_stay_below_the_limit_of_failed_validations() {
+        let (mut plan, mut minutes) = (plan(), Vec::new());
+        for minute in 0..180 {
+            let (wanted, now) = (
+                wanted(&minute.to_string()),
+                START + Duration::minutes(minute),
+            );
+            if plan
+                .failed
+                .as_ref()
+                .is_none_or(|failed| next_try(failed, &wanted, AUTHORITY) <= now)
+            {
+                let failure = Failure::new(FailureKind::Unproven, "");
+                plan.failed = Some(Arc::new(plan.after(failure, &wanted, AUTHORITY, now)));
+                minutes.push(minute);
+            }
+        }
+        assert_eq!(minutes, [0, 1, 41, 61, 101, 121, 161]);
+    }
+
+    #[test]
+    fn a_short_retry_after_outlasts_a_change_but_not_another_authority() {
+        let at = START + Duration::MINUTE;
+        let failure = Failure {
+            retry_after: Some(at),
+            ..Failure::refused("")
+        };
+        let failed = plan().after(failure, &wanted("old"), AUTHORITY, START);
+        assert_eq!(next_try(&failed, &wanted("new"), AUTHORITY), at);
+        assert!(next_try(&failed, &wanted("new"), "https://other.test") <= START);
+    }
+
+    /// The pauses after failures of these kinds, in seconds.
+    fn pauses(failures: impl IntoIterator<Item = Failure>) -> Vec<i64> {
+        let (wanted, mut plan) = (wanted(""), plan());
+        let pause = |failure| {
+            let failed = plan.after(failure, &wanted, AUTHORITY, START);
+            plan.failed
+                .insert(Arc::new(failed))
+                .next_try
+                .unix_timestamp()
+        };
+        failures.into_iter().map(pause).collect()
+    }
+
+    #[test]
+    fn pauses_double_up_to_their_limits() {
+        let refused = pauses(vec![Failure::refused(""); 40]);
+        assert_eq!(
+            (&refused[..3], refused[39]),
+            (&[1200, 2400, 4800][..], 86400)
+        );
+        let outage = Failure::new(FailureKind::Outage, "");
+        let down = pauses(vec![outage.clone(); 40]);
+        assert_eq!((&down[..3], down[39]), (&[5, 10, 20][..], 3600));
+        let mixed = [
+            outage.clone(),
+            Failure::refused(""),
+            outage,
+            Failure::refused(""),
+        ];
+        assert_eq!(pauses(mixed), [5, 1200, 5, 2400]);
+    }
+
+    #[test]
+    fn retry_after_only_lengthens_a_pause_and_has_a_limit() {
+        let asking = |seconds| Failure {
+            retry_after: Some(START + Duration::seconds(seconds)),
+            ..Failure::refused("")
+        };
+        assert_eq!(
+            pauses([1, 9000, 1 << 31].map(asking)),
+            [1200, 9000, 7 * 86400]
+        );
+    }
+
+    #[test]
+    fn a_certificate_that_arrives_old_is_not_renewed_at_once() {
+        let day = |n| START + Duration::days(n);
+        let facts = Facts {
+            issuer: String::new(),
+            serial: String::new(),
+            not_before: START,
+            not_after: day(90),
+        };
+        assert_eq!(usual_renewal(&facts, START), day(60));
+        assert_eq!(usual_renewal(&facts, day(80)), day(80) + Duration::HOUR);
+    }
+}

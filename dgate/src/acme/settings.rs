@@ -1,0 +1,76 @@
+//! `proxy.tls.acme` with the content of its files.
+
+use crate::config::{AcmeConfig, Config, ConfigError, DnsHook, text};
+use crate::resource::{Key, Kind};
+use dgate_core::upstream::{Fetcher, TlsConfig};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The time for one request to the authority. Some take this long to finalize an order.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The largest response of the authority. A chain has less than 10 KiB.
+const MAX_RESPONSE: usize = 1024 * 1024;
+
+/// The settings of automatic certificates.
+pub(crate) struct Settings {
+    pub(super) config: AcmeConfig,
+    pub(super) client: Fetcher,
+    pub(super) hook: Option<Hook>,
+    /// The content of `ca_cert_file`.
+    pub(super) trusted: Option<String>,
+}
+
+/// What sets DNS records.
+#[derive(Debug)]
+pub(super) enum Hook {
+    Program(PathBuf),
+    Module(Key),
+}
+
+impl Settings {
+    /// Reads the files of a configuration from `source`. `None` without `proxy.tls.acme`.
+    pub(crate) fn read(
+        config: &Config,
+        base: &Path,
+        source: Option<&Path>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let Some(config) = config.proxy.acme() else {
+            return Ok(None);
+        };
+        let file = config.ca_cert_file.as_ref().map(|file| base.join(file));
+        let invalid = |error: &dyn std::fmt::Display| {
+            let name = file.as_deref().unwrap_or(base).display();
+            ConfigError::at(
+                source,
+                "/proxy/tls/acme/ca_cert_file",
+                format!("{name}: {error}"),
+            )
+        };
+        let trusted = file
+            .as_deref()
+            .map(text::read)
+            .transpose()
+            .map_err(|e| invalid(&e))?;
+        let mut tls = TlsConfig::default();
+        tls.ca_cert.clone_from(&trusted);
+        let hook = config.dns_hook.as_ref().map(|hook| match hook {
+            // Without a folder, the name would be searched in PATH.
+            DnsHook::Program(path) => Hook::Program(Path::new(".").join(base).join(path)),
+            DnsHook::Module { module } => {
+                let (namespace, name) = module.split_once('/').unwrap_or(("default", module));
+                Hook::Module(Key::new(Kind::Module, namespace, name))
+            }
+        });
+        Ok(Some(Self {
+            client: Fetcher::new(tls, TIMEOUT, MAX_RESPONSE).map_err(|e| invalid(&e))?,
+            config: config.clone(),
+            hook,
+            trusted,
+        }))
+    }
+
+    /// Whether a running instance has these settings.
+    pub(crate) fn are_those_of(&self, acme: &super::Acme) -> bool {
+        self.config == acme.settings.config && self.trusted == acme.settings.trusted
+    }
+}

@@ -1,0 +1,64 @@
+//! The state of each name, and requests for a renewal. Both work on every node.
+
+use super::names::Wanted;
+use super::records::Renewal;
+use super::{Acme, hook};
+use crate::resource::Key;
+use crate::snapshot::certificates::Facts;
+use dgate_core::BoxError;
+use time::{Duration, OffsetDateTime};
+
+/// The state of a name.
+pub(crate) struct Status {
+    pub(crate) name: String,
+    /// The domain or route with the name.
+    pub(crate) owner: Key,
+    pub(crate) local: bool,
+    pub(crate) facts: Option<Facts>,
+    pub(crate) renew_at: Option<OffsetDateTime>,
+    pub(crate) error: Option<String>,
+    pub(crate) next_try: Option<OffsetDateTime>,
+}
+
+impl Acme {
+    /// All names in alphabetical order. The time grows with their number.
+    pub(crate) fn statuses(&self) -> Vec<Status> {
+        let view = self.refresh();
+        view.wanted()
+            .map(|(name, wanted)| self.status(name, wanted))
+            .collect()
+    }
+
+    fn status(&self, name: &str, wanted: &Wanted) -> Status {
+        let plan = self.plan(name, wanted);
+        let failed = plan.failed.as_ref();
+        Status {
+            name: name.to_owned(),
+            owner: wanted.owner.clone(),
+            local: wanted.local,
+            facts: plan.facts().cloned(),
+            renew_at: plan.renew_at,
+            error: match plan.due {
+                Some(_) => failed.map(|failed| failed.error.clone()),
+                None => Some(hook::MISSING.to_owned()),
+            },
+            next_try: failed
+                .and(plan.due)
+                .map(|due| due.max(OffsetDateTime::now_utc())),
+        }
+    }
+
+    /// The certificate of a name with its chain, in PEM.
+    pub(crate) fn chain(&self, name: &str) -> Option<String> {
+        Some(self.records.certificates.get(name)?.chain.clone())
+    }
+
+    /// Makes a name due now.
+    pub(crate) async fn request_renewal(&self, name: &str) -> Result<(), BoxError> {
+        let expires_at = OffsetDateTime::now_utc() + Duration::DAY;
+        self.records
+            .renewals
+            .put(name, &Renewal::Requested, Some(expires_at))
+            .await
+    }
+}

@@ -1,0 +1,315 @@
+//! The task that starts orders when they are due, asks the authority about renewals, and stores the results. In a cluster,
+//! only the leader does this. On the other nodes, the task keeps the view up to date.
+
+use super::authority::Authority;
+use super::failure::Failure;
+use super::names::Wanted;
+use super::records::{Certificate, Renewal};
+use super::schedule::usual_renewal;
+use super::{Acme, View, hook, local, order};
+use crate::resource::rfc3339;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use time::OffsetDateTime;
+use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+/// How often the state and the clock are checked. A timer would be late after the machine has slept.
+const TICK: Duration = Duration::from_millis(250);
+/// The number of concurrent orders. One wildcard comes on top, because calls of the hook do not overlap.
+const ORDERS: usize = 16;
+/// The number of concurrent questions about renewals.
+const QUESTIONS: usize = 4;
+/// The usual, the shortest and the longest pause between two questions about one certificate (RFC 9773 §4.3).
+const ASK_AGAIN: [Duration; 3] = [
+    Duration::from_hours(6),
+    Duration::from_mins(1),
+    Duration::from_hours(24),
+];
+/// The pause between attempts to write a result.
+const WRITE_AGAIN: Duration = Duration::from_secs(5);
+/// How long records of a name stay after their use, in case the name returns.
+const KEPT: time::Duration = time::Duration::days(30);
+
+/// The kinds of work on a name. Each has its own limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Order,
+    Wildcard,
+    Question,
+}
+
+/// What the leader does.
+struct Leader {
+    authority: Arc<Authority>,
+    /// Each task returns the pause until the next question about its name.
+    tasks: JoinSet<Duration>,
+    busy: HashMap<String, (Work, AbortHandle)>,
+    /// When to ask about a name. A name that is not here is asked about at once.
+    questions: HashMap<String, OffsetDateTime>,
+    /// The wildcards without a hook that the log has named.
+    reported: HashSet<String>,
+    /// The view and the version of the records at the last scan, and the time of the next one.
+    scanned: Option<(Arc<View>, u64, OffsetDateTime)>,
+}
+
+pub(super) async fn run(acme: Arc<Acme>) {
+    let mut leader = None;
+    loop {
+        if !acme.is_current(&acme.view.load()) {
+            let acme = acme.clone();
+            let _ = spawn_blocking(move || acme.refresh()).await;
+        }
+        let log = acme.control.ledger().log().cloned();
+        match log {
+            // While a node has an older release, the records cannot be written.
+            Some(log) if log.leadership() != Some(true) || !log.all_know('h') => leader = None,
+            // A new leader first applies what the previous one has stored.
+            Some(log) if leader.is_none() => {
+                if let Ok(Ok(())) = spawn_blocking(move || log.catch_up()).await {
+                    leader = Some(Leader::new(&acme));
+                    continue;
+                }
+            }
+            _ => leader.get_or_insert_with(|| Leader::new(&acme)).tick(),
+        }
+        let _ = timeout(TICK, acme.records.changed.notified()).await;
+    }
+}
+
+/// Makes the local certificates that are due, so that the first client gets one. A cluster leaves that to its leader.
+pub(super) async fn make_local_certificates(acme: &Arc<Acme>) {
+    if acme.control.ledger().log().is_some() {
+        return;
+    }
+    let view = acme.view.load_full();
+    for (name, wanted) in view.wanted().filter(|(_, wanted)| wanted.local) {
+        if acme.plan(name, wanted).due <= Some(OffsetDateTime::now_utc())
+            && let Ok(certificate) = local::make(name)
+        {
+            // After a failure, the name is still due.
+            let _ = store(acme, name, &certificate).await;
+        }
+        tracing::warn!(
+            name,
+            "the authority cannot certify this name, so it has a local certificate that clients do not trust: \
+             `dgate certificate show {name}` prints it"
+        );
+    }
+    acme.refresh();
+}
+
+impl Leader {
+    fn new(acme: &Arc<Acme>) -> Self {
+        Self {
+            authority: Arc::new(Authority::new(acme.clone())),
+            tasks: JoinSet::new(),
+            busy: HashMap::new(),
+            questions: HashMap::new(),
+            reported: HashSet::new(),
+            scanned: None,
+        }
+    }
+
+    fn tick(&mut self) {
+        let (acme, now) = (self.authority.acme.clone(), OffsetDateTime::now_utc());
+        while let Some(ended) = self.tasks.try_join_next_with_id() {
+            let (id, pause) = ended.unwrap_or_else(|error| (error.id(), ASK_AGAIN[0]));
+            let names = self.busy.extract_if(|_, (_, task)| task.id() == id);
+            self.questions
+                .extend(names.map(|(name, _)| (name, now + pause)));
+            self.scanned = None;
+        }
+        let (view, version) = (acme.view.load_full(), acme.records.version());
+        let is_known = |(known, of, next): &(Arc<View>, u64, OffsetDateTime)| {
+            Arc::ptr_eq(known, &view) && *of == version && now < *next
+        };
+        if !self.scanned.as_ref().is_some_and(is_known) {
+            let next = self.scan(&acme, &view, now);
+            self.scanned = Some((view, version, next));
+        }
+    }
+
+    /// Starts the work that is due. Returns the time at which more is due.
+    fn scan(&mut self, acme: &Acme, view: &View, now: OffsetDateTime) -> OffsetDateTime {
+        self.questions
+            .retain(|name, _| view.names.wanted.contains_key(name));
+        self.reported
+            .retain(|name| view.names.wanted.contains_key(name));
+        let open_at = self.authority.open_at();
+        let (mut next, mut due) = (now + ASK_AGAIN[1], Vec::new());
+        for (name, wanted) in view
+            .wanted()
+            .filter(|(name, _)| !self.busy.contains_key(*name))
+        {
+            let plan = acme.plan(name, wanted);
+            let Some(at) = plan.due else {
+                if self.reported.insert(name.clone()) {
+                    tracing::error!(name, error = hook::MISSING, "cannot get a certificate");
+                }
+                continue;
+            };
+            let at = if wanted.local { at } else { at.max(open_at) };
+            let has_advice = !wanted.local && plan.renew_at.is_some();
+            let ask_at = has_advice.then(|| self.questions.get(name).copied().unwrap_or(now));
+            if at <= now {
+                let by_dns = hook::is_needed(name) && !wanted.local;
+                let work = if by_dns { Work::Wildcard } else { Work::Order };
+                due.push((plan.failed.is_some(), work, name, wanted));
+            } else if ask_at.is_some_and(|at| at <= now) {
+                due.push((false, Work::Question, name, wanted));
+            } else {
+                next = next.min(at).min(ask_at.unwrap_or(at));
+            }
+        }
+        // Names that have failed before come last, so that they do not delay the others.
+        due.sort_by_key(|(has_failed, ..)| *has_failed);
+        for (_, work, name, wanted) in due {
+            self.begin(work, name, wanted);
+        }
+        next
+    }
+
+    /// Starts work on a name, unless its limit is reached.
+    fn begin(&mut self, work: Work, name: &str, wanted: &Wanted) {
+        let limit = match work {
+            Work::Order => ORDERS,
+            Work::Wildcard => 1,
+            Work::Question => QUESTIONS,
+        };
+        if self
+            .busy
+            .values()
+            .filter(|(other, _)| *other == work)
+            .count()
+            >= limit
+        {
+            return;
+        }
+        let (authority, own, wanted) = (self.authority.clone(), name.to_owned(), wanted.clone());
+        let task = self.tasks.spawn(async move {
+            let pause = match work {
+                Work::Question => ask(&authority, &own).await,
+                Work::Order | Work::Wildcard => attempt(&authority, &own, &wanted).await,
+            };
+            authority.acme.records.changed.notify_one();
+            pause
+        });
+        self.busy.insert(name.to_owned(), (work, task));
+    }
+}
+
+/// Tries to get a certificate, and stores the result. The name stays busy until that is done, so a storage that fails
+/// causes no further orders.
+async fn attempt(authority: &Authority, name: &str, wanted: &Wanted) -> Duration {
+    let (acme, records) = (&authority.acme, &authority.acme.records);
+    let plan = acme.plan(name, wanted);
+    let result = match wanted.local {
+        true => local::make(name),
+        false => {
+            let result = order::obtain(authority, name, plan.certificate.as_deref()).await;
+            authority.count(result.as_ref().err());
+            result
+        }
+    };
+    let outcome = if result.is_ok() { "issued" } else { "failed" };
+    metrics::counter!("dgate_certificate_orders_total", "result" => outcome).increment(1);
+    let result = result.map_err(|failure| {
+        let failed = plan.after(
+            failure,
+            wanted,
+            acme.settings.config.url(),
+            OffsetDateTime::now_utc(),
+        );
+        let next_try = rfc3339(failed.next_try);
+        tracing::error!(
+            name,
+            error = failed.error,
+            next_try,
+            "cannot get a certificate"
+        );
+        failed
+    });
+    let write = async || {
+        match &result {
+            Ok(certificate) => store(acme, name, certificate).await?,
+            Err(failed) => {
+                records
+                    .failures
+                    .put(name, failed, Some(failed.next_try + KEPT))
+                    .await?
+            }
+        }
+        match records.renewals.get(name).as_deref() {
+            Some(Renewal::Suggested { .. }) if result.is_err() => Ok(()),
+            _ => records.renewals.delete(name).await,
+        }
+    };
+    let mut pause = WRITE_AGAIN;
+    while let Err(error) = write().await {
+        tracing::error!(name, error = %Failure::of_storage(error), "cannot store the result of an order: trying again");
+        sleep(pause).await;
+        pause = ASK_AGAIN[1].min(2 * pause);
+    }
+    ASK_AGAIN[0]
+}
+
+async fn store(
+    acme: &Acme,
+    name: &str,
+    certificate: &Certificate,
+) -> Result<(), dgate_core::BoxError> {
+    let facts = certificate.facts().ok_or("the certificate is invalid")?;
+    acme.records
+        .certificates
+        .put(name, certificate, facts.not_after.checked_add(KEPT))
+        .await?;
+    let (issuer, not_after) = (&facts.issuer, rfc3339(facts.not_after));
+    match certificate.is_local() {
+        true => tracing::info!(name, not_after, "made a local certificate"),
+        false => tracing::info!(name, issuer, not_after, "got a certificate"),
+    }
+    acme.records.failures.delete(name).await
+}
+
+/// Asks the authority when to renew a certificate, and stores a time that is earlier than the usual one.
+async fn ask(authority: &Authority, name: &str) -> Duration {
+    let records = &authority.acme.records;
+    let certificate = records.certificates.get(name);
+    let Some((certificate, facts)) = certificate.as_ref().and_then(|c| Some((c, c.facts()?)))
+    else {
+        return ASK_AGAIN[0];
+    };
+    let (at, pause) = match authority.advice(certificate).await {
+        Ok(Some(advice)) => advice,
+        Ok(None) => return ASK_AGAIN[0],
+        Err(error) => {
+            tracing::debug!(name, %error, "cannot ask the authority when to renew a certificate");
+            return ASK_AGAIN[0] / 6;
+        }
+    };
+    let written = match records.renewals.get(name).as_deref() {
+        Some(Renewal::Requested) => Ok(()),
+        Some(Renewal::Suggested { serial, at: known })
+            if (serial, *known) == (&facts.serial, at) =>
+        {
+            Ok(())
+        }
+        _ if at >= usual_renewal(facts, certificate.obtained) => {
+            records.renewals.delete(name).await
+        }
+        _ => {
+            let serial = facts.serial.clone();
+            records
+                .renewals
+                .put(
+                    name,
+                    &Renewal::Suggested { serial, at },
+                    Some(facts.not_after),
+                )
+                .await
+        }
+    };
+    written.map_or(ASK_AGAIN[1], |()| pause.clamp(ASK_AGAIN[1], ASK_AGAIN[2]))
+}

@@ -1,0 +1,71 @@
+//! The endpoints for certificates: their state, and renewals on request.
+
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::certificates::{all, pem};
+use crate::admin::messages::{CertificateStatus, Certificates};
+use crate::admin::problem::Refusal;
+
+pub(super) async fn list(call: Call) -> Answer<Certificates> {
+    let items = off_the_runtime(move || Answer::Ok(all(&call.shared.gateway))).await?;
+    Ok(Certificates { items })
+}
+
+/// The item for the name in the path.
+async fn named(call: &Call) -> Answer<CertificateStatus> {
+    let (gateway, name) = (
+        call.shared.gateway.clone(),
+        call.parameter("name")
+            .trim_end_matches('.')
+            .to_ascii_lowercase(),
+    );
+    off_the_runtime(move || {
+        let found = all(&gateway).into_iter().find(|item| item.name == name);
+        found.ok_or_else(|| {
+            Refusal::not_found(format!("`{name}` is not in the list of certificates"))
+        })
+    })
+    .await
+}
+
+pub(super) async fn get(call: Call) -> Answer<CertificateStatus> {
+    let item = named(&call).await?;
+    Ok(CertificateStatus {
+        pem: pem(&call.shared.gateway, &item),
+        ..item
+    })
+}
+
+#[cfg(feature = "cli")]
+pub(super) async fn renew(call: Call) -> Answer {
+    use crate::admin::messages::CertificateSource;
+    use axum::response::IntoResponse;
+
+    let item = named(&call).await?;
+    let Some(acme) = call
+        .shared
+        .gateway
+        .acme()
+        .filter(|_| item.source != CertificateSource::Own)
+    else {
+        let detail = format!(
+            "`{}` has the `cert` of its domain: replace it there, or remove it",
+            item.name
+        );
+        return Err(Refusal::conflict("conflict", detail));
+    };
+    if let (Some(error), None) = (&item.error, &item.next_try) {
+        return Err(Refusal::conflict("conflict", error));
+    }
+    acme.request_renewal(&item.name).await.map_err(|error| {
+        match error.downcast::<crate::control::Rejection>() {
+            Ok(rejection) => Refusal::from(*rejection),
+            Err(other) => Refusal::internal(other.to_string()),
+        }
+    })?;
+    Ok((
+        http::StatusCode::ACCEPTED,
+        crate::admin::call::json_response(&item),
+    )
+        .into_response())
+}

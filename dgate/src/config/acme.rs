@@ -1,0 +1,119 @@
+//! The section `proxy.tls.acme`: the authority from which the gateway gets certificates.
+
+use super::{Config, SecretText};
+use crate::input::{Diagnostic, Node};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// The names that `directory` accepts, with their URLs.
+const DIRECTORIES: [(&str, &str); 2] = [
+    (
+        "letsencrypt",
+        "https://acme-v02.api.letsencrypt.org/directory",
+    ),
+    (
+        "letsencrypt-staging",
+        "https://acme-staging-v02.api.letsencrypt.org/directory",
+    ),
+];
+
+/// Automatic certificates.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct AcmeConfig {
+    /// The authority: `letsencrypt`, `letsencrypt-staging` for trials, or the URL of its directory.
+    #[schemars(extend(
+        "pattern" = r"^(letsencrypt|letsencrypt-staging|https://[^\s/]\S*)$",
+        "x-expect" = "`letsencrypt`, `letsencrypt-staging` or an https:// URL"
+    ))]
+    pub directory: String,
+    /// Address for notices of the authority.
+    #[schemars(extend("pattern" = r"^[^\s@,:]+@[^\s@,]+$", "x-expect" = "one e-mail address"))]
+    pub email: Option<String>,
+    /// External account binding, which ZeroSSL, Google and others require.
+    pub eab: Option<ExternalAccount>,
+    /// File with the trusted authorities for the HTTPS of `directory`, in PEM, relative to the configuration file. By
+    /// default, those of the system.
+    pub ca_cert_file: Option<PathBuf>,
+    /// Sets the DNS record for wildcards: the path of a program, or `{ module: NAMESPACE/NAME }`.
+    pub dns_hook: Option<DnsHook>,
+}
+
+/// An account that exists at the authority.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ExternalAccount {
+    /// Key id from the authority.
+    #[schemars(length(min = 1))]
+    pub kid: String,
+    /// Key from the authority, in Base64.
+    pub hmac_key: SecretText,
+}
+
+/// What sets DNS records.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+#[non_exhaustive]
+#[schemars(inline)]
+pub enum DnsHook {
+    /// A program, relative to the configuration file.
+    Program(PathBuf),
+    /// A module.
+    Module {
+        /// The module that exports `present` and `cleanup`, as `NAMESPACE/NAME`.
+        #[schemars(extend("pattern" = "^([a-z0-9._-]+/)?[a-z0-9._-]+$", "x-expect" = "a module as NAMESPACE/NAME"))]
+        module: String,
+    },
+}
+
+impl Default for AcmeConfig {
+    fn default() -> Self {
+        Self {
+            directory: DIRECTORIES[0].0.to_owned(),
+            email: None,
+            eab: None,
+            ca_cert_file: None,
+            dns_hook: None,
+        }
+    }
+}
+
+impl AcmeConfig {
+    /// The URL of the directory.
+    pub(crate) fn url(&self) -> &str {
+        let known = DIRECTORIES.iter().find(|(name, _)| *name == self.directory);
+        known.map_or(&self.directory, |(_, url)| url)
+    }
+
+    /// Whether the authority is known to certify only names of the public DNS.
+    pub(crate) fn is_public(&self) -> bool {
+        DIRECTORIES.iter().any(|(_, url)| *url == self.url())
+    }
+
+    pub(super) fn check(&self, config: &Config, node: &Node, errors: &mut Vec<Diagnostic>) {
+        if config.storage.is_none() {
+            let detail =
+                "`proxy.tls.acme` needs `storage`: otherwise each start orders new certificates";
+            errors.push(node.diagnose("/proxy/tls/acme", detail));
+        }
+        if self.eab.as_ref().is_some_and(|eab| eab.key().is_none()) {
+            let detail = "`hmac_key` is not Base64: copy it as the authority shows it";
+            errors.push(node.diagnose("/proxy/tls/acme/eab/hmac_key", detail));
+        }
+    }
+}
+
+impl ExternalAccount {
+    /// The bytes of the key. Authorities show it in both alphabets of Base64, with and without padding.
+    pub(crate) fn key(&self) -> Option<Vec<u8>> {
+        let text = self.hmac_key.reveal().trim().trim_end_matches('=');
+        let text = text.replace('+', "-").replace('/', "_");
+        let mut lenient = data_encoding::BASE64URL_NOPAD.specification();
+        lenient.check_trailing_bits = false;
+        let key = lenient.encoding().ok()?.decode(text.as_bytes()).ok()?;
+        (!key.is_empty()).then_some(key)
+    }
+}

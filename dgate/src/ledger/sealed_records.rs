@@ -1,0 +1,86 @@
+//! Encrypts the [records](super::plugin_records) that contain private keys.
+//!
+//! The key comes from the state, and the cipher needs no random nonce. So all nodes store the same bytes, and a copy of
+//! the state and a new key of the storage need no conversion. A backup has the plain data, and a restore encrypts it again.
+
+use super::Ledger;
+use super::documents::StoredDocument;
+use super::plugin_records::is_plugin_record;
+use crate::resource::{Key, State};
+use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
+use data_encoding::BASE64;
+
+/// The end of the names of collections with encrypted records. Names of plugins have no dots.
+const SUFFIX: &str = ".sealed";
+
+/// The start of encrypted data, which is a JSON string.
+const MARK: &str = "\"sealed:";
+
+/// Whether the data of a document is encrypted in the store.
+pub(crate) fn is_sealed(key: &Key) -> bool {
+    is_plugin_record(key) && key.place().0.ends_with(SUFFIX)
+}
+
+/// AES-GCM-SIV (RFC 8452) with a fixed nonce reveals only whether two versions of one record are equal.
+fn cipher(state: &State, key: &Key) -> (LessSafeKey, Nonce) {
+    let secret = state.derive_key(&[b"record", key.path().as_bytes()]);
+    let secret = UnboundKey::new(&AES_256_GCM_SIV, &secret).expect("the key has 32 bytes");
+    (
+        LessSafeKey::new(secret),
+        Nonce::assume_unique_for_key([0; 12]),
+    )
+}
+
+/// The stored form of the JSON of a document. Data that a client has read and writes back stays as it is.
+pub(super) fn seal(state: &State, key: &Key, data: String) -> String {
+    if !is_sealed(key) || data.starts_with(MARK) {
+        return data;
+    }
+    let ((cipher, nonce), mut bytes) = (cipher(state, key), data.into_bytes());
+    cipher
+        .seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
+        .expect("a document is far below the limit of the cipher");
+    format!("{MARK}{}\"", BASE64.encode(&bytes))
+}
+
+/// The plain JSON of an encrypted document. `None` for all other documents, and for those of another state.
+fn open(state: &State, key: &Key, data: &str) -> Option<String> {
+    let text = data.strip_prefix(MARK).filter(|_| is_sealed(key))?;
+    let mut bytes = BASE64.decode(text.strip_suffix('"')?.as_bytes()).ok()?;
+    let (cipher, nonce) = cipher(state, key);
+    let plain = cipher.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?;
+    String::from_utf8(plain.to_vec()).ok()
+}
+
+impl Ledger {
+    /// Decrypts a document if it is an encrypted record.
+    pub(crate) fn reveal(&self, stored: &mut StoredDocument) {
+        if let Some(plain) = open(&self.committed(), &stored.key, &stored.data) {
+            stored.data = plain;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::PLUGIN_RECORDS;
+    use crate::resource::DigestKey;
+
+    #[test]
+    fn a_record_opens_only_in_its_place_and_its_state() {
+        let (state, other) = (
+            State::new(DigestKey([1; 32])),
+            State::new(DigestKey([2; 32])),
+        );
+        let key = |id| Key::document(PLUGIN_RECORDS, "keys.sealed", id);
+        let sealed = seal(&state, &key("a"), "[\"private\"]".to_owned());
+        assert!(!sealed.contains("private"));
+        assert_eq!(seal(&state, &key("a"), sealed.clone()), sealed);
+        assert_eq!(open(&state, &key("a"), &sealed).unwrap(), "[\"private\"]");
+        assert_eq!(open(&state, &key("b"), &sealed), None);
+        assert_eq!(open(&other, &key("a"), &sealed), None);
+        let of_user = Key::document("shop", "keys.sealed", "a");
+        assert_eq!(seal(&state, &of_user, "1".to_owned()), "1");
+    }
+}

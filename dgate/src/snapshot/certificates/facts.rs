@@ -1,0 +1,26 @@
+//! What a certificate says about itself, for warnings, the status and renewals.
+
+use time::OffsetDateTime;
+
+/// The facts of a certificate.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub(crate) issuer: String,
+    /// Hex digits with colons.
+    pub(crate) serial: String,
+    pub(crate) not_before: OffsetDateTime,
+    pub(crate) not_after: OffsetDateTime,
+}
+
+impl Facts {
+    /// Reads a certificate in DER.
+    pub(crate) fn of(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        Some(Self {
+            issuer: parsed.issuer().to_string(),
+            serial: parsed.raw_serial_as_string(),
+            not_before: parsed.validity.not_before.to_datetime(),
+            not_after: parsed.validity.not_after.to_datetime(),
+        })
+    }
+}

@@ -1,0 +1,28 @@
+//! Starts, replaces and stops the automatic certificates of a running gateway.
+
+use crate::acme::{Acme, Running, Settings};
+use crate::gateway::{DGate, StartError};
+
+/// The automatic certificates of a process. Dropping it ends all orders.
+#[derive(Default)]
+pub(super) struct Automatic(Option<Running>);
+
+impl Automatic {
+    /// Uses these settings from now on. With unchanged ones, orders continue.
+    pub(super) async fn configure(
+        &mut self,
+        gateway: &DGate,
+        settings: Option<Settings>,
+    ) -> Result<(), StartError> {
+        self.0 = match (settings, &self.0) {
+            (Some(new), Some(old)) if new.are_those_of(&old.acme) => return Ok(()),
+            (Some(new), _) => {
+                let started = Acme::start(gateway.control().clone(), new).await;
+                Some(started.map_err(|error| StartError::Storage(error.to_string()))?)
+            }
+            (None, _) => None,
+        };
+        gateway.set_acme(self.0.as_ref().map(|running| running.acme.clone()));
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! A registration at a provider, with its sessions. Instances of the plugin with the same settings share one, so that a
+//! login and a refresh count for all their routes. Clients whose tokens would be the same share their cookie and their history.
+
+use crate::config::OidcConfig;
+use crate::cookies::{self, Jar, MAX_IN_PARTS};
+use crate::history::History;
+use crate::provider::{Discovered, Failure, Provider};
+use crate::seal::Seal;
+use crate::session::{Content, Session, SessionId, id_of, now};
+use crate::site::Site;
+use aws_lc_rs::digest::{SHA256, digest};
+use dgate_core::{BoxError, Setup};
+use http::HeaderValue;
+use moka::sync::Cache;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+
+/// The memory for opened cookies, in bytes. Others are decrypted again.
+const MAX_OPENED: u64 = 32 * 1024 * 1024;
+const SESSION: &str = "session";
+
+/// The clients of this node, by a digest of their settings. Only logins and changes of the configuration take the lock.
+#[derive(Default)]
+pub(crate) struct Clients(Mutex<HashMap<Vec<u8>, Weak<Client>>>);
+
+pub(crate) struct Client {
+    /// `emails` is that of the first instance, and not used here.
+    pub(crate) config: OidcConfig,
+    /// The name of its session cookie after the prefix, and the start of its `state`.
+    pub(crate) name: String,
+    /// Tells apart clients with the same name.
+    pub(crate) variant: String,
+    pub(crate) callback: String,
+    pub(crate) logout: String,
+    pub(crate) seal: Seal,
+    pub(crate) provider: Provider,
+    /// Whether the provider accepts the secret only in the way that its discovery document does not suggest.
+    pub(crate) swaps_method: AtomicBool,
+    pub(crate) history: Arc<History>,
+    opened: Cache<SessionId, Arc<Session>>,
+}
+
+impl Clients {
+    pub(crate) fn get_or_create(
+        &self,
+        config: OidcConfig,
+        setup: &Setup,
+    ) -> Result<Arc<Client>, BoxError> {
+        let c = &config;
+        let public = serde_json::json!([
+            setup.namespace,
+            c.issuer,
+            c.client_id,
+            c.scopes,
+            c.forward_token
+        ]);
+        let all = serde_json::json!([
+            public,
+            c.client_secret,
+            c.session,
+            c.path,
+            c.groups_claim,
+            c.parameters,
+            c.logout_url,
+            c.after_logout
+        ]);
+        let [public, all] = [public, all].map(|json| {
+            digest(&SHA256, json.to_string().as_bytes())
+                .as_ref()
+                .to_vec()
+        });
+        let mut known = self.0.lock();
+        known.retain(|_, client| client.strong_count() > 0);
+        if let Some(client) = known.get(&all).and_then(Weak::upgrade) {
+            return Ok(client);
+        }
+        let short = |digest: &[u8]| -> String {
+            digest[..4]
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect()
+        };
+        let (name, path) = (short(&public), &config.path);
+        let sibling = known
+            .values()
+            .filter_map(Weak::upgrade)
+            .find(|client| client.name == name);
+        let client = Arc::new(Client {
+            name,
+            variant: short(&all),
+            callback: format!("{path}/callback"),
+            logout: format!("{path}/logout"),
+            seal: Seal::new(setup.secret_key(), public)?,
+            provider: Provider::new()?,
+            swaps_method: AtomicBool::new(false),
+            history: sibling
+                .map_or_else(|| Arc::new(History::new()), |client| client.history.clone()),
+            opened: (Cache::builder().max_capacity(MAX_OPENED))
+                .weigher(|_, session: &Arc<Session>| session.weight)
+                .build(),
+            config,
+        });
+        known.insert(all, Arc::downgrade(&client));
+        Ok(client)
+    }
+
+    /// The clients with a name.
+    pub(crate) fn named(&self, name: &str) -> Vec<Arc<Client>> {
+        let known = self.0.lock();
+        known
+            .values()
+            .filter_map(Weak::upgrade)
+            .filter(|client| client.name == name)
+            .collect()
+    }
+}
+
+impl Client {
+    /// Whether a path is its callback or its logout.
+    pub(crate) fn serves(&self, path: &str) -> bool {
+        path == self.callback || path == self.logout
+    }
+
+    pub(crate) async fn discovered(&self) -> Result<Arc<Discovered>, Failure> {
+        self.provider.discovered(&self.config).await
+    }
+
+    /// The session of a request, unless it has ended.
+    pub(crate) fn session(&self, site: &Site, jar: &Jar) -> Option<Arc<Session>> {
+        let is_alive = |session: &Arc<Session>| {
+            now() < self.end_of(&session.content) && !self.history.is_logged_out(session)
+        };
+        (jar.get_in_parts(site, &self.name))
+            .find_map(|cookie| self.open(&cookie, site.host()).filter(is_alive))
+    }
+
+    /// Another client with a longer `session` may have made the cookie.
+    fn end_of(&self, content: &Content) -> u64 {
+        let longest = self.config.session.get().as_millis() as u64;
+        content.ends_at.min(content.began.saturating_add(longest))
+    }
+
+    pub(crate) fn open(&self, cookie: &[u8], host: &str) -> Option<Arc<Session>> {
+        let known = self.opened.get(&id_of(cookie)?);
+        let known = known.filter(|known| {
+            known.cookie.as_bytes() == cookie && known.host.eq_ignore_ascii_case(host)
+        });
+        known.or_else(|| {
+            let content = self.seal.open(SESSION, host, cookie)?;
+            self.keep(str::from_utf8(cookie).ok()?.to_owned(), host, content)
+        })
+    }
+
+    fn keep(&self, cookie: String, host: &str, content: Content) -> Option<Arc<Session>> {
+        let session = Arc::new(Session::new(cookie, host, content, &self.config)?);
+        self.opened.insert(session.id, session.clone());
+        Some(session)
+    }
+
+    /// Makes the session for new tokens.
+    pub(crate) fn new_session(
+        &self,
+        host: &str,
+        content: Content,
+    ) -> Result<Arc<Session>, Failure> {
+        let cookie = self
+            .seal
+            .seal(SESSION, host, &content)
+            .map_err(|error| Failure::Unavailable(error.to_string()))?;
+        if cookie.len() > MAX_IN_PARTS {
+            return Err(Failure::Invalid(
+                "the tokens are too large for cookies: let the provider send fewer claims or groups",
+            ));
+        }
+        self.keep(cookie, host, content).ok_or(Failure::Invalid(
+            "the name or the token is not valid in a header",
+        ))
+    }
+
+    /// The headers that give a session to the browser.
+    pub(crate) fn cookies_for(
+        &self,
+        session: &Session,
+        site: &Site,
+        jar: &Jar,
+    ) -> Vec<HeaderValue> {
+        let seconds = session.content.ends_at.saturating_sub(now()).div_ceil(1000);
+        cookies::set_in_parts(site, jar, &self.name, &session.cookie, seconds)
+    }
+}

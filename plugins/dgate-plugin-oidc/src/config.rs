@@ -1,0 +1,237 @@
+//! The configuration of the plugin, and the rules that its schema cannot express.
+
+use dgate_core::units::Duration;
+use dgate_core::{FieldError, Setup};
+use http::Uri;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+/// The path of the discovery document, below the issuer.
+pub(crate) const DISCOVERY: &str = "/.well-known/openid-configuration";
+
+/// Providers at which anybody can get an account.
+const OPEN_ISSUERS: [&str; 9] = [
+    "https://accounts.google.com",
+    "https://appleid.apple.com",
+    "https://codeberg.org",
+    "https://gitlab.com",
+    "https://huggingface.co",
+    "https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0",
+    "https://login.microsoftonline.com/consumers/v2.0",
+    "https://slack.com",
+    "https://www.linkedin.com/oauth",
+];
+
+/// The shortest session outlasts the redirect after the login. Browsers keep a cookie for 400 days at most.
+const SESSION: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(400 * 86_400));
+
+/// The parameters of a login that the plugin sets, or that would change its steps.
+const OWN_PARAMETERS: [&str; 9] = [
+    "client_id",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+    "redirect_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
+
+/// Lets people log in at an OpenID Connect provider.
+#[non_exhaustive]
+#[derive(Clone, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OidcConfig {
+    /// URL of the provider, as in the `iss` of its tokens. `http://` is only for loopback.
+    pub issuer: String,
+    /// The id under which the application is registered at the provider.
+    #[schemars(length(min = 1))]
+    pub client_id: String,
+    /// Its secret, usually as `${secret:NAME}`. Without one, PKCE alone protects the code.
+    #[serde(default)]
+    #[schemars(length(min = 1))]
+    pub client_secret: Option<String>,
+    /// The scopes to ask for. Some providers need `offline_access` for refresh tokens.
+    #[serde(default = "scopes")]
+    pub scopes: Vec<String>,
+    /// The only verified addresses that may pass, such as `ann@example.com` or `*@example.com`. Without it, everybody
+    /// with an account passes.
+    #[serde(default)]
+    pub emails: Vec<String>,
+    /// Time after which people log in again, however often tokens were refreshed.
+    #[serde(default = "session")]
+    pub session: Duration,
+    /// The token that the upstream gets as `Authorization: Bearer`.
+    #[serde(default)]
+    pub forward_token: ForwardToken,
+    /// The start of the paths `/callback` and `/logout`.
+    #[serde(default = "path")]
+    pub path: String,
+    /// The claim with the groups. Dots lead into objects, as in `realm_access.roles`.
+    #[serde(default = "groups_claim")]
+    #[schemars(length(min = 1))]
+    pub groups_claim: String,
+    /// Further query parameters for the login, such as `prompt` or `audience`.
+    #[serde(default)]
+    pub parameters: BTreeMap<String, String>,
+    /// The complete URL of the provider's logout, if its discovery document has none that works.
+    #[serde(default)]
+    pub logout_url: Option<String>,
+    /// The path or URL that the browser opens after a logout. The provider must know it.
+    #[serde(default)]
+    pub after_logout: Option<String>,
+}
+
+/// A token for the upstream.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, serde::Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum ForwardToken {
+    /// No token.
+    #[default]
+    None,
+    /// The access token.
+    Access,
+    /// The ID token.
+    Id,
+}
+
+fn scopes() -> Vec<String> {
+    ["openid", "profile", "email"].map(Into::into).into()
+}
+
+fn session() -> Duration {
+    Duration::from_secs(12 * 3600)
+}
+
+fn groups_claim() -> String {
+    "groups".to_owned()
+}
+
+fn path() -> String {
+    "/oidc".to_owned()
+}
+
+impl OidcConfig {
+    /// The defaults for a client without a secret.
+    pub fn new(issuer: impl Into<String>, client_id: impl Into<String>) -> Self {
+        Self {
+            issuer: issuer.into(),
+            client_id: client_id.into(),
+            client_secret: None,
+            scopes: scopes(),
+            emails: Vec::new(),
+            session: session(),
+            forward_token: ForwardToken::None,
+            path: path(),
+            groups_claim: groups_claim(),
+            parameters: BTreeMap::new(),
+            logout_url: None,
+            after_logout: None,
+        }
+    }
+
+    /// Checks the fields, and brings them into one spelling.
+    pub(crate) fn checked(mut self, setup: &Setup) -> Result<Self, FieldError> {
+        // Providers often show the address of the document.
+        self.issuer = self
+            .issuer
+            .trim_end_matches(DISCOVERY)
+            .trim_end_matches('/')
+            .to_owned();
+        if !is_secure(&self.issuer) || self.issuer.contains(['?', '#', '@']) {
+            let detail = "expected a URL such as `https://id.example.com`, without a query; `http://` is only for loopback";
+            return Err(FieldError::new("/issuer", detail));
+        }
+        if !(SESSION.0.get()..=SESSION.1.get()).contains(&self.session.get()) {
+            return Err(FieldError::new(
+                "/session",
+                "expected at least 5s, and at most 400d",
+            ));
+        }
+        let is_scope = |scope: &String| {
+            !scope.is_empty()
+                && scope
+                    .bytes()
+                    .all(|b| b.is_ascii_graphic() && !b"\",\\".contains(&b))
+        };
+        if let Some(at) = self.scopes.iter().position(|scope| !is_scope(scope)) {
+            return Err(FieldError::new(
+                format!("/scopes/{at}"),
+                "expected one scope: write each as an item of the list",
+            ));
+        }
+        if !self.scopes.iter().any(|scope| scope == "openid") {
+            self.scopes.insert(0, "openid".to_owned());
+        }
+        if let Some(name) = OWN_PARAMETERS
+            .iter()
+            .find(|name| self.parameters.contains_key(**name))
+        {
+            return Err(FieldError::new(
+                format!("/parameters/{name}"),
+                "the plugin decides this parameter: remove it",
+            ));
+        }
+        if self.logout_url.as_ref().is_some_and(|url| !is_secure(url)) {
+            return Err(FieldError::new(
+                "/logout_url",
+                "expected a URL that starts with `https://`",
+            ));
+        }
+        let is_address = |text: &str| {
+            text.parse::<Uri>()
+                .is_ok_and(|uri| text.starts_with('/') || uri.scheme().is_some())
+        };
+        if self
+            .after_logout
+            .as_ref()
+            .is_some_and(|text| !is_address(text))
+        {
+            return Err(FieldError::new(
+                "/after_logout",
+                "expected a path such as `/bye`, or a URL",
+            ));
+        }
+        self.path.truncate(self.path.trim_end_matches('/').len());
+        // A secret from a file often ends with a line break.
+        self.client_secret = self
+            .client_secret
+            .map(|secret| secret.trim_end_matches(['\r', '\n']).to_owned());
+        if self.emails.is_empty() && OPEN_ISSUERS.contains(&&*self.issuer) {
+            let detail = "anybody can get an account at this provider, and then passes: list the allowed addresses in `emails`";
+            setup.warn("/issuer", detail);
+        }
+        Ok(self)
+    }
+}
+
+/// Whether secrets may be sent to a URL.
+pub(crate) fn is_secure(url: &str) -> bool {
+    let Ok(uri) = url.parse::<Uri>() else {
+        return false;
+    };
+    let host = uri.host().unwrap_or("").trim_matches(['[', ']']);
+    let is_loopback = host == "localhost"
+        || host.ends_with(".localhost")
+        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    match uri.scheme_str() {
+        Some("https") => !host.is_empty(),
+        Some("http") => is_loopback,
+        _ => false,
+    }
+}
+
+impl fmt::Debug for OidcConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OidcConfig")
+            .field("issuer", &self.issuer)
+            .field("client_id", &self.client_id)
+            .finish_non_exhaustive()
+    }
+}

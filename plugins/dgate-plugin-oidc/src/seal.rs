@@ -1,0 +1,107 @@
+//! Encrypts values that the browser keeps: compressed JSON under AES-256-GCM-SIV, as URL-safe Base64.
+
+use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use dgate_core::plugin::SecretKey;
+use dgate_core::{Error, ErrorKind};
+use flate2::Compression;
+use flate2::read::{DeflateDecoder, DeflateEncoder};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io::Read;
+
+/// The largest value after decompression.
+const MAX_PLAIN: u64 = 1024 * 1024;
+
+/// Seals and opens the values of one client.
+pub(crate) struct Seal {
+    source: SecretKey,
+    purpose: Vec<u8>,
+    /// The key outside a gateway.
+    spare: [u8; 32],
+}
+
+fn internal(cause: &'static str) -> Error {
+    Error::new(ErrorKind::Internal).with_cause(cause)
+}
+
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes)
+        .map_err(|_| internal("the system provides no random numbers"))?;
+    Ok(bytes)
+}
+
+/// 256 random bits as 43 characters.
+pub(crate) fn random_text() -> Result<String, Error> {
+    random::<32>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes))
+}
+
+impl Seal {
+    pub(crate) fn new(source: SecretKey, purpose: Vec<u8>) -> Result<Self, Error> {
+        Ok(Self {
+            source,
+            purpose,
+            spare: random()?,
+        })
+    }
+
+    fn key(&self) -> Option<LessSafeKey> {
+        let key = self.source.derive(&self.purpose).unwrap_or(self.spare);
+        UnboundKey::new(&AES_256_GCM_SIV, &key)
+            .ok()
+            .map(LessSafeKey::new)
+    }
+
+    /// The result opens only with the same `kind` and `host`.
+    pub(crate) fn seal(
+        &self,
+        kind: &str,
+        host: &str,
+        value: &impl Serialize,
+    ) -> Result<String, Error> {
+        let nonce = random::<NONCE_LEN>()?;
+        let sealed = || {
+            let (json, mut bytes) = (serde_json::to_vec(value).ok()?, Vec::new());
+            DeflateEncoder::new(&*json, Compression::default())
+                .read_to_end(&mut bytes)
+                .ok()?;
+            let unique = Nonce::assume_unique_for_key(nonce);
+            self.key()?
+                .seal_in_place_append_tag(unique, place(kind, host), &mut bytes)
+                .ok()?;
+            Some(URL_SAFE_NO_PAD.encode([&nonce[..], &bytes].concat()))
+        };
+        sealed().ok_or_else(|| internal("cannot encrypt a cookie"))
+    }
+
+    /// `None` unless [`Self::seal`] has made the text.
+    pub(crate) fn open<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        host: &str,
+        text: &[u8],
+    ) -> Option<T> {
+        let mut bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
+        let plain = self
+            .key()?
+            .open_in_place(
+                Nonce::assume_unique_for_key(*nonce),
+                place(kind, host),
+                sealed,
+            )
+            .ok()?;
+        let mut json = Vec::new();
+        DeflateDecoder::new(&*plain)
+            .take(MAX_PLAIN)
+            .read_to_end(&mut json)
+            .ok()?;
+        serde_json::from_slice(&json).ok()
+    }
+}
+
+fn place(kind: &str, host: &str) -> Aad<String> {
+    Aad::from(format!("{kind} {}", host.to_ascii_lowercase()))
+}

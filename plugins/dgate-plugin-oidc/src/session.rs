@@ -1,0 +1,129 @@
+//! A session: the content of its cookie, and what requests need from it.
+
+use crate::claims::{put_groups, verified_email};
+use crate::config::{ForwardToken, OidcConfig};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use dgate_core::authenticate::Proof;
+use dgate_core::jwt::{Claims, proof_of};
+use http::HeaderValue;
+use serde::{Deserialize, Serialize};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The time in milliseconds since 1970. All times of the plugin have this form.
+pub(crate) fn now() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(u64::MAX, |time| time.as_millis() as u64)
+}
+
+/// The content of the cookie.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Content {
+    /// A random number that stays the same after each refresh.
+    pub(crate) login: u64,
+    /// The time of the login.
+    pub(crate) began: u64,
+    pub(crate) id_token: IdToken,
+    /// See [`left_out`](crate::claims::left_out).
+    pub(crate) earlier_claims: Claims,
+    /// The claims of the userinfo endpoint that the ID token lacks.
+    pub(crate) more_claims: Claims,
+    /// Only if the upstream gets it.
+    pub(crate) access_token: Option<String>,
+    pub(crate) refresh_token: Option<String>,
+    /// When the tokens are refreshed.
+    pub(crate) refresh_at: u64,
+    /// When the person has to log in again.
+    pub(crate) ends_at: u64,
+}
+
+/// A verified ID token: its header, its claims as JSON, and its signature. JSON compresses much better than its Base64.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct IdToken(String, String, String);
+
+impl IdToken {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (head, rest) = text.split_once('.')?;
+        let (claims, signature) = rest.split_once('.')?;
+        let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
+        Some(Self(head.to_owned(), claims, signature.to_owned()))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        format!("{}.{}.{}", self.0, URL_SAFE_NO_PAD.encode(&self.1), self.2)
+    }
+
+    pub(crate) fn claims(&self) -> Claims {
+        serde_json::from_str(&self.1).unwrap_or_default()
+    }
+}
+
+/// Identifies a cookie: the Base64 of its nonce and of its authentication tag. It is as secret as the cookie.
+pub(crate) type SessionId = [u8; 36];
+
+pub(crate) fn id_of(cookie: &[u8]) -> Option<SessionId> {
+    let mut id = [0; 36];
+    id[..16].copy_from_slice(cookie.first_chunk::<16>()?);
+    id[16..].copy_from_slice(cookie.last_chunk::<20>()?);
+    Some(id)
+}
+
+/// An opened cookie.
+pub(crate) struct Session {
+    pub(crate) id: SessionId,
+    pub(crate) cookie: String,
+    pub(crate) host: String,
+    pub(crate) content: Content,
+    pub(crate) proof: Proof,
+    /// The verified address.
+    pub(crate) email: Option<String>,
+    /// `Authorization` for the upstream.
+    pub(crate) bearer: Option<HeaderValue>,
+    /// About the bytes that it takes in memory.
+    pub(crate) weight: u32,
+}
+
+impl Session {
+    /// `None` if the name or the token is not valid in a header.
+    pub(crate) fn new(
+        cookie: String,
+        host: &str,
+        content: Content,
+        config: &OidcConfig,
+    ) -> Option<Self> {
+        let mut claims = content.earlier_claims.clone();
+        claims.extend(content.more_claims.clone());
+        claims.extend(content.id_token.claims());
+        put_groups(&mut claims, &config.groups_claim);
+        let token = match config.forward_token {
+            ForwardToken::None => None,
+            ForwardToken::Access => Some(content.access_token.clone()?),
+            ForwardToken::Id => Some(content.id_token.text()),
+        };
+        let mut bearer = token
+            .map(|token| HeaderValue::try_from(format!("Bearer {token}")))
+            .transpose()
+            .ok()?;
+        bearer
+            .iter_mut()
+            .for_each(|bearer| bearer.set_sensitive(true));
+        let size =
+            1024 + 3 * cookie.len() + 8 * serde_json::to_vec(&claims).map_or(0, |json| json.len());
+        Some(Self {
+            id: id_of(cookie.as_bytes())?,
+            weight: u32::try_from(size).unwrap_or(u32::MAX),
+            email: verified_email(&claims),
+            proof: proof_of(claims).ok()?,
+            host: host.to_owned(),
+            cookie,
+            content,
+            bearer,
+        })
+    }
+
+    /// Whether its tokens have to be refreshed.
+    pub(crate) fn is_due(&self, now: u64) -> bool {
+        self.content.refresh_token.is_some() && now >= self.content.refresh_at
+    }
+}

@@ -1,0 +1,51 @@
+//! In a cluster, one node orders and all serve.
+
+use super::{World, served};
+use dgate_tests::process::{Process, Reserved};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_follower_answers_the_challenge_and_a_late_node_gets_the_certificate() {
+    let mut world = World::new(json!(["shop.test"])).await;
+    let ports = [(); 5].map(|()| Reserved::any());
+    let [leader_port, follower_port, late_port, leader_tls, late_tls] =
+        ports.each_ref().map(Reserved::addr);
+    let resources = world.config["resources"].take();
+    let secret = "a secret of the test cluster";
+    let other = |id: u64, tls, cluster| {
+        let mut config = world.config.clone();
+        (config["node"], config["cluster"]) = (json!({"id": id}), cluster);
+        config["proxy"]["listen"] = "127.0.0.1:0".into();
+        config["proxy"]["tls"]["listen"] = json!(tls);
+        config
+    };
+    let joining = |address| json!({"listen": address, "secret": secret, "seeds": [leader_port]});
+    let _leader = Process::start(other(
+        1,
+        leader_tls,
+        json!({"listen": leader_port, "secret": secret, "bootstrap": true}),
+    ));
+    let late = other(3, late_tls, joining(late_port));
+    // The authority reaches only this node.
+    (world.config["node"], world.config["cluster"]) = (json!({"id": 2}), joining(follower_port));
+    world.config["resources"] = resources;
+    world.start();
+    let certificate = world.served("shop.test").await;
+    let _late = Process::start(late);
+    for address in [leader_tls, late_tls] {
+        assert_eq!(
+            served(address, &world.pebble.root, "shop.test", None).await,
+            certificate
+        );
+    }
+    assert_eq!(world.pebble.seen("/sign-me-up").len(), 1);
+    world.renew("shop.test").await;
+    served(
+        late_tls,
+        &world.pebble.root,
+        "shop.test",
+        Some(&certificate),
+    )
+    .await;
+    assert_eq!(world.pebble.seen("/finalize-order").len(), 2);
+}

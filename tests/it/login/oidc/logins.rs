@@ -1,0 +1,264 @@
+//! The way to the provider and back.
+
+use super::provider::{Browser, Provider, query_of};
+use super::{Shop, bundle, oidc};
+use crate::tables::diagnoses;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+#[tokio::test]
+async fn returns_to_the_requested_page_on_the_same_host() {
+    let shop = Shop::start(json!({}));
+    let long = format!("/search?q={}", "a-long-query,".repeat(400));
+    for target in [
+        "/a?b=1&c=%20&next=https://other.test/x|y",
+        "//other.test/a",
+        "/%2F/other.test",
+        "/?",
+        &long,
+    ] {
+        let reply = shop.browser().log_in(&shop.provider, target).await;
+        assert_eq!(
+            reply.header("location").unwrap(),
+            format!("http://shop.test{target}")
+        );
+        assert_eq!(reply.header("cache-control"), Some("no-store"));
+    }
+}
+
+#[tokio::test]
+async fn only_pages_start_a_login() {
+    let shop = Shop::start(json!({}));
+    for (method, headers, status) in [
+        ("GET", "Accept: text/html,*/*\r\n", 302),
+        ("GET", "Accept: */*\r\n", 401),
+        ("GET", "Accept: text/html\r\nSec-Fetch-Mode: cors\r\n", 401),
+        (
+            "GET",
+            "Sec-Fetch-Mode: navigate\r\nSec-Purpose: prefetch\r\n",
+            401,
+        ),
+        (
+            "GET",
+            "Accept: text/html\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n",
+            401,
+        ),
+        ("POST", "Sec-Fetch-Mode: navigate\r\n", 401),
+    ] {
+        let mut browser = shop.browser();
+        assert_eq!(
+            browser.send(method, "/", headers).await.status,
+            status,
+            "{headers}"
+        );
+        assert_eq!(browser.cookies.is_empty(), status == 401);
+    }
+    assert!(shop.upstream.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_browser_keeps_five_attempts_and_completes_each() {
+    let shop = Shop::start(json!({}));
+    let (mut browser, mut callbacks) = (shop.browser(), Vec::new());
+    for tab in 0..20 {
+        callbacks.push(
+            shop.provider
+                .authorize(&browser.open(&format!("/{tab}")).await),
+        );
+    }
+    assert_eq!(browser.cookies.len(), 5);
+    // The last one has lost its cookie, but finds the session.
+    for tab in [19, 17, 18, 0] {
+        assert_eq!(
+            browser
+                .open(&callbacks[tab])
+                .await
+                .header("location")
+                .unwrap(),
+            format!("http://shop.test/{tab}")
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_callback_without_its_cookie_never_starts_another_login() {
+    let shop = Shop::start(json!({}));
+    let mut owner = shop.browser();
+    let callback = shop.provider.authorize(&owner.open("/a?b='c'&d").await);
+    let mut other = shop.browser();
+    let page = other.open(&callback).await;
+    assert!(
+        page.status == 400
+            && page
+                .text()
+                .contains("href=\"http://shop.test/a?b='c'&amp;d\""),
+        "{}",
+        page.text()
+    );
+    for broken in [
+        "/oidc/callback",
+        "/oidc/callback?state=a.b&code=c",
+        &callback[..callback.len() - 2],
+    ] {
+        assert_eq!(owner.open(broken).await.status, 400);
+    }
+    assert!(other.cookies.is_empty());
+    // The second time is the back button.
+    for _ in 0..2 {
+        assert_eq!(
+            owner.open(&callback).await.header("location"),
+            Some("http://shop.test/a?b='c'&d")
+        );
+    }
+    assert_eq!(owner.fetch("/").await.status, 200);
+}
+
+#[tokio::test]
+async fn the_addresses_are_those_that_the_browser_sees() {
+    let (provider, upstream) = (Provider::start(), TestUpstream::echo());
+    let trusting = json!({"proxy": {"trusted_proxies": ["127.0.0.1"]}});
+    let gateway = TestGateway::configured(bundle(upstream.url(), &provider, json!({})), trusting);
+    for (host, headers, origin) in [
+        ("shop.test:8888", "", "http://shop.test:8888"),
+        ("[::1]:8888", "", "http://[::1]:8888"),
+        (
+            "shop.test",
+            "X-Forwarded-Proto: https\r\nX-Forwarded-Port: 443\r\n",
+            "https://shop.test",
+        ),
+        (
+            "inner:8000",
+            "X-Forwarded-Proto: https\r\nX-Forwarded-Host: shop.test\r\n",
+            "https://shop.test",
+        ),
+    ] {
+        let mut browser = Browser {
+            host: host.to_owned(),
+            headers: headers.to_owned(),
+            ..Browser::new(gateway.addr())
+        };
+        let callback = provider.authorize(&browser.open("/a").await);
+        assert!(
+            callback.starts_with(&format!("{origin}/oidc/callback?")),
+            "{callback}"
+        );
+        let reply = browser.open(&callback).await;
+        assert_eq!(reply.header("location").unwrap(), format!("{origin}/a"));
+        let cookie = reply.header("set-cookie").unwrap();
+        assert_eq!(
+            [cookie.starts_with("__Host-"), cookie.ends_with("; Secure")],
+            [origin.starts_with("https"); 2]
+        );
+        assert_eq!(browser.fetch("/a").await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn the_paths_need_no_route_and_serve_several_providers() {
+    let ([staff, customers], upstream) =
+        ([(); 2].map(|()| Provider::start()), TestUpstream::echo());
+    let route = |name: &str, plugins| json!({"name": name, "hosts": ["shop.test"], "paths": [format!("/{name}/**")], "methods": ["GET"], "service": "svc", "plugins": plugins});
+    let mut bundle = proxy_to(upstream.url());
+    bundle["routes"].as_array_mut().unwrap().extend([
+        route(
+            "admin",
+            json!([oidc(&staff, json!({})), {"name": "acl", "config": {"deny": ["nobody"]}}]),
+        ),
+        route(
+            "boss",
+            json!([oidc(&staff, json!({"emails": ["boss@example.com"]}))]),
+        ),
+        route("orders", json!([oidc(&customers, json!({}))])),
+    ]);
+    let gateway = TestGateway::start(bundle);
+    let mut browser = Browser::new(gateway.addr());
+    assert_eq!(browser.log_in(&customers, "/orders").await.status, 302);
+    assert_eq!(browser.fetch("/admin").await.status, 401);
+    assert_eq!(browser.log_in(&staff, "/admin").await.status, 302);
+    for (path, status) in [("/orders", 200), ("/admin", 200), ("/boss", 403)] {
+        assert_eq!(browser.fetch(path).await.status, status, "{path}");
+    }
+    assert_eq!(browser.send("DELETE", "/oidc/logout", "").await.status, 405);
+    assert_eq!(browser.send("POST", "/oidc/logout", "").await.status, 302);
+    assert!(browser.cookies.is_empty());
+    browser.host = "other.test".to_owned();
+    assert_eq!(
+        browser.open("/oidc/callback").await.json()["path"],
+        "/oidc/callback"
+    );
+}
+
+#[tokio::test]
+async fn the_logout_removes_every_part_and_names_the_session() {
+    let shop = Shop::start(json!({}));
+    shop.provider.behaviour().claims = json!({"large": super::sessions::noise(4200)});
+    let mut browser = shop.logged_in().await;
+    assert_eq!(browser.cookies.len(), 2);
+    assert_eq!(
+        browser
+            .send("GET", "/oidc/logout", "Sec-Purpose: prefetch\r\n")
+            .await
+            .status,
+        403
+    );
+    let reply = browser.open("/oidc/logout").await;
+    assert_eq!(
+        query_of(reply.header("location").unwrap())["id_token_hint"],
+        shop.provider.behaviour().last["id_token"]
+    );
+    assert!(browser.cookies.is_empty());
+
+    let shop = Shop::start(json!({}));
+    shop.provider.behaviour().discovery = json!({"end_session_endpoint": null});
+    let mut browser = shop.logged_in().await;
+    assert!(
+        browser
+            .open("/oidc/logout")
+            .await
+            .text()
+            .contains("You are logged out")
+    );
+    assert_eq!(browser.fetch("/").await.status, 401);
+}
+
+#[tokio::test]
+async fn rejects_invalid_configurations() {
+    let with =
+        |field: &str, value| json!({"issuer": "https://id.test", "client_id": "a", field: value});
+    let rows = json!([
+        [
+            with("issuer", json!("http://id.test")),
+            "/issuer",
+            "only for loopback"
+        ],
+        [
+            with("issuer", json!("id.test")),
+            "/issuer",
+            "expected a URL"
+        ],
+        [
+            with("scopes", json!(["openid email"])),
+            "/scopes/0",
+            "one scope"
+        ],
+        [
+            with("emails", json!(["example.com"])),
+            "/emails/0",
+            "`*@example.com`"
+        ],
+        [
+            with("emails", json!(["*@*.example.com"])),
+            "/emails/0",
+            "`*@example.com`"
+        ],
+        [with("session", json!("1s")), "/session", "at least 5s"],
+        [with("path", json!("auth/{id}")), "/path", "expected a path"],
+        [
+            with("issuer", json!("https://accounts.google.com/")),
+            null,
+            "anybody can get an account"
+        ],
+    ]);
+    diagnoses("oidc", rows).await;
+}

@@ -1,0 +1,59 @@
+//! Tests of `oidc`. `tests/browser` has those with a real provider.
+
+mod logins;
+mod provider;
+mod providers;
+mod sessions;
+mod settings;
+
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
+use provider::{Browser, Provider, SECRET};
+use serde_json::{Value, json};
+
+struct Shop {
+    gateway: TestGateway,
+    provider: Provider,
+    upstream: TestUpstream,
+}
+
+fn oidc(provider: &Provider, mut config: Value) -> Value {
+    config["issuer"] = provider.url().into();
+    config["client_id"] = "shop".into();
+    config["client_secret"] = SECRET.into();
+    json!({"name": "oidc", "config": config})
+}
+
+fn bundle(upstream: String, provider: &Provider, config: Value) -> Value {
+    let mut bundle = proxy_to(upstream);
+    bundle["routes"][0]["plugins"] = json!([oidc(provider, config)]);
+    bundle
+}
+
+impl Shop {
+    fn start(config: Value) -> Self {
+        let (provider, upstream) = (Provider::start(), TestUpstream::echo());
+        let gateway = TestGateway::start(bundle(upstream.url(), &provider, config));
+        Self {
+            gateway,
+            provider,
+            upstream,
+        }
+    }
+
+    fn browser(&self) -> Browser {
+        Browser::new(self.gateway.addr())
+    }
+
+    async fn logged_in(&self) -> Browser {
+        let mut browser = self.browser();
+        let reply = browser.log_in(&self.provider, "/").await;
+        assert_eq!(reply.status, 302, "{}", reply.text());
+        browser
+    }
+
+    /// The last request of the upstream.
+    fn seen(&self) -> RecordedRequest {
+        self.upstream.requests().pop().unwrap()
+    }
+}

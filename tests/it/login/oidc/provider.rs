@@ -1,0 +1,274 @@
+//! An OpenID provider whose responses a test can change, and a browser with cookies.
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use dgate_tests::client::{Reply, ask};
+use dgate_tests::upstream::{RecordedRequest, TestUpstream};
+use http::Response;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use rcgen::KeyPair;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// It has characters that need form encoding.
+pub(super) const SECRET: &str = "a+secret: 100% of at least 32 bytes";
+
+pub(super) type Query = HashMap<String, String>;
+
+pub(super) fn query_of(url: &str) -> Query {
+    form_urlencoded::parse(
+        url.split_once('?')
+            .map_or(url, |(_, query)| query)
+            .as_bytes(),
+    )
+    .into_owned()
+    .collect()
+}
+
+/// The fields of the three values replace the usual ones, and `null` removes them.
+#[derive(Default)]
+pub(super) struct Behaviour {
+    pub(super) discovery: Value,
+    pub(super) claims: Value,
+    pub(super) tokens: Value,
+    /// The body of the userinfo endpoint.
+    pub(super) userinfo: String,
+    /// Its status, if that is not 200.
+    pub(super) userinfo_status: Option<u16>,
+    /// Whether the secret must be in the body.
+    pub(super) wants_post: bool,
+    pub(super) signs_with_secret: bool,
+    /// The status and the error of the token endpoint.
+    pub(super) fails: Option<(u16, &'static str)>,
+    /// The number of requests for a refresh.
+    pub(super) refreshes: usize,
+    /// The last response of the token endpoint.
+    pub(super) last: Value,
+    /// The requests for a login, by code.
+    codes: HashMap<String, Query>,
+    /// The refresh tokens that still work.
+    unused: Vec<String>,
+    counter: usize,
+}
+
+pub(super) struct Provider {
+    server: TestUpstream,
+    behaviour: Arc<Mutex<Behaviour>>,
+}
+
+fn patched(mut usual: Value, changes: &Value) -> Value {
+    let fields = usual.as_object_mut().unwrap();
+    fields.extend(changes.as_object().cloned().unwrap_or_default());
+    fields.retain(|_, value| !value.is_null());
+    usual
+}
+
+impl Provider {
+    pub(super) fn start() -> Self {
+        let behaviour = Arc::<Mutex<Behaviour>>::default();
+        let (shared, key) = (behaviour.clone(), KeyPair::generate().unwrap());
+        let server = TestUpstream::with(move |req| {
+            let (status, body) = shared.lock().unwrap().respond(&req, &key);
+            std::future::ready(Response::builder().status(status).body(body).unwrap())
+        });
+        Self { server, behaviour }
+    }
+
+    pub(super) fn url(&self) -> String {
+        self.server.url()
+    }
+
+    pub(super) fn behaviour(&self) -> MutexGuard<'_, Behaviour> {
+        self.behaviour.lock().unwrap()
+    }
+
+    /// Logs the person in who was redirected here. Returns the address of the callback.
+    pub(super) fn authorize(&self, redirect: &Reply) -> String {
+        let location = redirect
+            .header("location")
+            .unwrap_or_else(|| panic!("{}", redirect.text()));
+        assert!(location.contains("/authorize?"), "{location}");
+        let (query, mut behaviour) = (query_of(location), self.behaviour());
+        behaviour.counter += 1;
+        let callback = format!(
+            "{}?code=code{}&state={}",
+            query["redirect_uri"], behaviour.counter, query["state"]
+        );
+        let code = format!("code{}", behaviour.counter);
+        behaviour.codes.insert(code, query);
+        callback
+    }
+}
+
+impl Behaviour {
+    fn respond(&mut self, req: &RecordedRequest, key: &KeyPair) -> (u16, String) {
+        let issuer = format!("http://{}", req.header("host").unwrap());
+        let body = match req.path() {
+            "/.well-known/openid-configuration" => {
+                let url = |path: &str| format!("{issuer}/{path}");
+                let usual = json!({"issuer": issuer, "authorization_endpoint": url("authorize?tenant=1"), "token_endpoint": url("token"),
+                    "jwks_uri": url("keys"), "userinfo_endpoint": url("userinfo"), "end_session_endpoint": url("logout")});
+                patched(usual, &self.discovery)
+            }
+            "/keys" => {
+                let [x, y] = [1..33, 33..65]
+                    .map(|range| URL_SAFE_NO_PAD.encode(&key.public_key_raw()[range]));
+                json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]})
+            }
+            "/userinfo" => return (self.userinfo_status.unwrap_or(200), self.userinfo.clone()),
+            "/token" => {
+                match self.token(req, &issuer, key) {
+                    Ok(tokens) => tokens,
+                    Err((status, error)) => return (
+                        status,
+                        json!({"error": error, "error_description": req.header("authorization")})
+                            .to_string(),
+                    ),
+                }
+            }
+            _ => return (404, String::new()),
+        };
+        (200, body.to_string())
+    }
+
+    fn token(
+        &mut self,
+        req: &RecordedRequest,
+        issuer: &str,
+        key: &KeyPair,
+    ) -> Result<Value, (u16, &'static str)> {
+        let form = query_of(&format!("?{}", std::str::from_utf8(&req.body).unwrap()));
+        let basic = format!(
+            "Basic {}",
+            STANDARD.encode("shop:a%2Bsecret%3A+100%25+of+at+least+32+bytes")
+        );
+        let is_known = match self.wants_post {
+            true => {
+                form.get("client_secret")
+                    .is_some_and(|secret| secret == SECRET)
+                    && req.header("authorization").is_none()
+            }
+            false => req.header("authorization") == Some(&basic),
+        };
+        self.refreshes += usize::from(form["grant_type"] == "refresh_token");
+        self.fails
+            .or((!is_known).then_some((401, "invalid_client")))
+            .map_or(Ok(()), Err)?;
+        let refused = (400, "invalid_grant");
+        let nonce = match form.get("refresh_token") {
+            Some(token) => {
+                let at = self
+                    .unused
+                    .iter()
+                    .position(|known| known == token)
+                    .ok_or(refused)?;
+                if self.tokens.get("refresh_token").is_none() {
+                    self.unused.remove(at);
+                }
+                None
+            }
+            None => {
+                let asked = self.codes.remove(&form["code"]).ok_or(refused)?;
+                assert_eq!(asked["redirect_uri"], form["redirect_uri"]);
+                assert_eq!(
+                    asked["code_challenge"],
+                    URL_SAFE_NO_PAD.encode(Sha256::digest(&form["code_verifier"]))
+                );
+                Some(asked["nonce"].clone())
+            }
+        };
+        let claims = json!({"iss": issuer, "aud": "shop", "sub": "ann-7", "nonce": nonce, "email": "ann@example.com",
+            "email_verified": true, "exp": jsonwebtoken::get_current_timestamp() + 3600});
+        let (algorithm, key) = match self.signs_with_secret {
+            true => (
+                Algorithm::HS256,
+                EncodingKey::from_secret(SECRET.as_bytes()),
+            ),
+            false => (
+                Algorithm::ES256,
+                EncodingKey::from_ec_der(key.serialized_der()),
+            ),
+        };
+        let id_token = jsonwebtoken::encode(
+            &Header::new(algorithm),
+            &patched(claims, &self.claims),
+            &key,
+        )
+        .unwrap();
+        self.counter += 1;
+        self.unused.push(format!("refresh{}", self.counter));
+        let usual = json!({"access_token": format!("access{}", self.counter), "refresh_token": self.unused.last(), "id_token": id_token, "expires_in": 3600});
+        self.last = patched(usual, &self.tokens);
+        Ok(self.last.clone())
+    }
+}
+
+/// It sends its cookies to every host.
+#[derive(Clone)]
+pub(super) struct Browser {
+    pub(super) gateway: SocketAddr,
+    pub(super) host: String,
+    pub(super) cookies: BTreeMap<String, String>,
+    /// Lines for the head of each request.
+    pub(super) headers: String,
+}
+
+impl Browser {
+    pub(super) fn new(gateway: SocketAddr) -> Self {
+        Self {
+            gateway,
+            host: "shop.test".to_owned(),
+            cookies: BTreeMap::new(),
+            headers: String::new(),
+        }
+    }
+
+    pub(super) fn head(&self, method: &str, target: &str, more: &str) -> String {
+        let cookies: Vec<_> = self
+            .cookies
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        let (host, headers, cookies) = (&self.host, &self.headers, cookies.join("; "));
+        format!(
+            "{method} {target} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookies}\r\n{headers}{more}\r\n"
+        )
+    }
+
+    pub(super) async fn send(&mut self, method: &str, target: &str, more: &str) -> Reply {
+        let reply = ask(self.gateway, self.head(method, target, more)).await;
+        for line in reply.headers_named("set-cookie") {
+            assert!(line.len() <= 4096);
+            let (name, value) = line.split(';').next().unwrap().split_once('=').unwrap();
+            match line.contains("Max-Age=0;") {
+                true => self.cookies.remove(name),
+                false => self.cookies.insert(name.to_owned(), value.to_owned()),
+            };
+        }
+        reply
+    }
+
+    /// Opens a page by its path or its URL, and follows no redirect.
+    pub(super) async fn open(&mut self, url: &str) -> Reply {
+        let start = if url.starts_with('/') {
+            0
+        } else {
+            url.match_indices('/').nth(2).unwrap().0
+        };
+        self.send("GET", &url[start..], "Sec-Fetch-Mode: navigate\r\n")
+            .await
+    }
+
+    pub(super) async fn fetch(&mut self, path: &str) -> Reply {
+        self.send("GET", path, "Sec-Fetch-Mode: cors\r\n").await
+    }
+
+    /// Returns the response of the callback.
+    pub(super) async fn log_in(&mut self, provider: &Provider, path: &str) -> Reply {
+        let callback = provider.authorize(&self.open(path).await);
+        self.open(&callback).await
+    }
+}

@@ -1,0 +1,217 @@
+//! Providers that differ from each other, and those that fail.
+
+use super::provider::{Browser, Provider, SECRET};
+use super::{Shop, bundle};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::Process;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+#[tokio::test]
+async fn a_wrong_discovery_document_is_503_until_it_is_corrected() {
+    let (provider, upstream) = (Provider::start(), TestUpstream::echo());
+    let gateway =
+        Process::start(json!({"resources": bundle(upstream.url(), &provider, json!({}))}));
+    let mut browser = Browser::new(gateway.addr());
+    for (discovery, cause) in [
+        (json!({"issuer": "http://127.0.0.1"}), "calls itself"),
+        (
+            json!({"token_endpoint": "http://id.test/token"}),
+            "does not use HTTPS",
+        ),
+        (json!({"jwks_uri": null}), "not a discovery document"),
+    ] {
+        provider.behaviour().discovery = discovery;
+        poll_until(DEADLINE, cause, async || {
+            assert_eq!(browser.open("/").await.json()["code"], "auth_unavailable");
+            gateway.output().contains(cause)
+        })
+        .await;
+    }
+    let with_slash = provider.url() + "/";
+    provider.behaviour().discovery = json!({"issuer": with_slash});
+    provider.behaviour().claims = json!({"iss": with_slash});
+    poll_until(DEADLINE, "a login", async || {
+        browser.open("/").await.status == 302
+    })
+    .await;
+
+    provider.behaviour().fails = Some((401, "invalid_client"));
+    let callback = provider.authorize(&browser.open("/").await);
+    assert_eq!(browser.open(&callback).await.status, 503);
+    gateway.wait_for_line("does not accept `client_id`");
+    provider.behaviour().fails = None;
+    assert_eq!(browser.open(&callback).await.status, 302);
+    assert_eq!(browser.fetch("/last").await.status, 200);
+    gateway.wait_for_line("/last");
+    let (log, tokens) = (gateway.output(), provider.behaviour().last.clone());
+    let secrets =
+        ["access_token", "refresh_token", "id_token"].map(|name| tokens[name].as_str().unwrap());
+    assert!(
+        secrets
+            .into_iter()
+            .chain([SECRET, "Basic ", "code="])
+            .all(|secret| !log.contains(secret)),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+async fn sends_the_secret_in_the_way_that_the_provider_accepts() {
+    for (offered, wants_post) in [
+        (json!(null), false),
+        (
+            json!([
+                "private_key_jwt",
+                "client_secret_basic",
+                "client_secret_post"
+            ]),
+            false,
+        ),
+        (json!(["private_key_jwt", "client_secret_post"]), true),
+        (json!(["client_secret_basic", "client_secret_post"]), true),
+    ] {
+        let shop = Shop::start(json!({}));
+        shop.provider.behaviour().discovery =
+            json!({"token_endpoint_auth_methods_supported": offered});
+        shop.provider.behaviour().wants_post = wants_post;
+        for _ in 0..2 {
+            assert_eq!(shop.logged_in().await.fetch("/").await.status, 200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn emails_count_only_when_the_provider_has_verified_them() {
+    let (open, limited) = (
+        Shop::start(json!({})),
+        Shop::start(json!({"emails": ["*@example.com"]})),
+    );
+    let thin = json!({"email": null, "email_verified": null});
+    let info = |sub: &str, email: &str| {
+        json!({"sub": sub, "email": email, "email_verified": true, "groups": ["staff"]}).to_string()
+    };
+    for (claims, userinfo, status, groups) in [
+        (
+            json!({"email": "Ann@Example.com", "email_verified": "true"}),
+            String::new(),
+            200,
+            None,
+        ),
+        (json!({"email_verified": "false"}), String::new(), 403, None),
+        (
+            json!({"email_verified": null, "xms_edov": true}),
+            String::new(),
+            200,
+            None,
+        ),
+        (thin.clone(), String::new(), 403, None),
+        (
+            thin.clone(),
+            info("ann-7", "ann@example.com"),
+            200,
+            Some("staff"),
+        ),
+        (thin, info("bob-8", "ann@example.com"), 403, None),
+        (
+            json!({"email_verified": null}),
+            info("ann-7", "ann@other.test"),
+            403,
+            Some("staff"),
+        ),
+        (
+            json!({}),
+            "eyJhbGciOiJSUzI1NiJ9.e30.c2lnbmVk".to_owned(),
+            200,
+            None,
+        ),
+    ] {
+        for shop in [&open, &limited] {
+            shop.provider.behaviour().claims = claims.clone();
+            shop.provider.behaviour().userinfo.clone_from(&userinfo);
+        }
+        assert_eq!(
+            limited.logged_in().await.fetch("/").await.status,
+            status,
+            "{claims} {userinfo}"
+        );
+        assert_eq!(open.logged_in().await.fetch("/").await.status, 200);
+        assert_eq!(
+            (
+                open.seen().header("x-consumer-username"),
+                open.seen().header("x-consumer-groups")
+            ),
+            (Some("ann-7"), groups)
+        );
+    }
+}
+
+#[tokio::test]
+async fn nobody_gets_in_with_an_invalid_token_or_a_refusal() {
+    let shop = Shop::start(json!({}));
+    for claims in [
+        json!({"nonce": "of another login"}),
+        json!({"nonce": null}),
+        json!({"aud": "mail"}),
+        json!({"exp": 1}),
+        json!({"sub": null}),
+        json!({"iss": "https://other.test"}),
+        json!({"aud": ["shop", "mail"], "azp": "mail"}),
+        json!({"sub": "a\nb"}),
+        json!({"large": super::sessions::noise(50_000)}),
+    ] {
+        shop.provider.behaviour().claims = claims;
+        let mut browser = shop.browser();
+        assert_eq!(browser.log_in(&shop.provider, "/").await.status, 401);
+        assert!(browser.cookies.is_empty());
+    }
+    shop.provider.behaviour().claims = json!({});
+    for (more, status) in [
+        ("&error=access_denied", 403),
+        ("&error=temporarily_unavailable", 503),
+        ("&iss=https://other.test", 401),
+    ] {
+        let mut browser = shop.browser();
+        let callback = shop.provider.authorize(&browser.open("/").await);
+        assert_eq!(browser.open(&(callback + more)).await.status, status);
+        assert_eq!(browser.fetch("/").await.status, 401);
+    }
+}
+
+#[tokio::test]
+async fn the_client_secret_signs_tokens_only_if_the_provider_says_so() {
+    for (offered, status) in [("HS256", 302), ("ES256", 401)] {
+        let shop = Shop::start(json!({}));
+        shop.provider.behaviour().discovery =
+            json!({"id_token_signing_alg_values_supported": [offered]});
+        shop.provider.behaviour().signs_with_secret = true;
+        assert_eq!(
+            shop.browser().log_in(&shop.provider, "/").await.status,
+            status
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_provider_can_be_behind_the_same_gateway() {
+    let (provider, upstream, gateway) = (
+        Provider::start(),
+        TestUpstream::echo(),
+        TestGateway::start(json!({})),
+    );
+    let mut bundle = bundle(upstream.url(), &provider, json!({}));
+    bundle["routes"][0]["plugins"][0]["config"]["issuer"] = gateway.url().into();
+    bundle["services"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "id", "urls": [provider.url()], "preserve_host": true}));
+    bundle["routes"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "id", "hosts": ["127.0.0.1"], "service": "id"}));
+    gateway.apply(bundle).await;
+    let mut browser = Browser::new(gateway.addr());
+    assert_eq!(browser.log_in(&provider, "/").await.status, 302);
+    assert_eq!(browser.fetch("/").await.status, 200);
+}

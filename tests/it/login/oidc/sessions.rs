@@ -1,0 +1,323 @@
+//! The session cookie, and the refresh of its tokens.
+
+use super::provider::{Browser, Provider};
+use super::{Shop, bundle};
+use base64::Engine;
+use dgate_tests::client::{Conn, DEADLINE, Reply, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::{Process, Reserved};
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+use futures_util::future::join_all;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+/// Text of this length that compression shrinks by a quarter only.
+pub(super) fn noise(length: usize) -> String {
+    let block = |n: usize| {
+        base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(Sha256::digest(n.to_be_bytes()))
+    };
+    (0..)
+        .flat_map(|n| block(n).into_bytes())
+        .take(length)
+        .map(char::from)
+        .collect()
+}
+
+/// Sends requests until one has asked the provider for a refresh, and returns its response.
+async fn refreshed(shop: &Shop, browser: &mut Browser) -> Reply {
+    let (before, mut last) = (shop.provider.behaviour().refreshes, None);
+    poll_until(DEADLINE, "a refresh", async || {
+        last = Some(browser.fetch("/").await);
+        shop.provider.behaviour().refreshes > before
+    })
+    .await;
+    last.unwrap()
+}
+
+async fn with_short_tokens(config: serde_json::Value) -> (Shop, Browser) {
+    let shop = Shop::start(config);
+    shop.provider.behaviour().tokens = json!({"expires_in": "1"});
+    let browser = shop.logged_in().await;
+    shop.provider.behaviour().tokens = json!({});
+    (shop, browser)
+}
+
+#[tokio::test]
+async fn the_cookie_works_only_unchanged_and_on_its_host() {
+    let shop = Shop::start(json!({"forward_token": "id"}));
+    let mut browser = shop.logged_in().await;
+    let (name, value) = browser.cookies.clone().pop_first().unwrap();
+    browser.cookies.extend(
+        [("a", "1"), ("theme", "dünkel=1")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned())),
+    );
+    assert_eq!(
+        browser
+            .send("GET", "/", "Authorization: Bearer own\r\n")
+            .await
+            .status,
+        200
+    );
+    let token = shop.provider.behaviour().last["id_token"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    assert_eq!(
+        shop.seen().headers["cookie"].as_bytes(),
+        "a=1; theme=dünkel=1".as_bytes()
+    );
+    assert_eq!(
+        shop.seen().header("authorization").unwrap(),
+        format!("Bearer {token}")
+    );
+
+    let mut elsewhere = Browser {
+        host: "other.test".to_owned(),
+        ..browser.clone()
+    };
+    assert_eq!(elsewhere.fetch("/").await.status, 401);
+    let flipped = format!(
+        "{}{}{}",
+        &value[..60],
+        if &value[60..61] == "A" { "B" } else { "A" },
+        &value[61..]
+    );
+    for broken in [
+        &flipped,
+        &value[..value.len() - 1],
+        &value.replacen('1', "2", 1),
+        "1.",
+        "1.é",
+        "",
+    ] {
+        browser.cookies.insert(name.clone(), broken.to_owned());
+        assert_eq!(browser.fetch("/").await.status, 401, "{broken}");
+    }
+}
+
+#[tokio::test]
+async fn parallel_and_late_requests_share_one_refresh() {
+    let (shop, old) = with_short_tokens(json!({"forward_token": "access"})).await;
+    let round = async || {
+        let replies = join_all((0..8).map(async |_| old.clone().fetch("/").await)).await;
+        assert!(replies.iter().all(|reply| reply.status == 200));
+        replies.iter().all(|reply| {
+            reply.header("set-cookie").is_some()
+                && reply.header("cache-control") == Some("no-store")
+        })
+    };
+    poll_until(DEADLINE, "a refresh", round).await;
+    assert!(round().await);
+    let behaviour = shop.provider.behaviour();
+    assert_eq!(behaviour.refreshes, 1);
+    assert_eq!(
+        shop.seen().header("authorization").unwrap(),
+        format!(
+            "Bearer {}",
+            behaviour.last["access_token"].as_str().unwrap()
+        )
+    );
+}
+
+#[tokio::test]
+async fn a_refresh_keeps_what_the_provider_leaves_out() {
+    let (shop, mut browser) = with_short_tokens(json!({"emails": ["ann@example.com"]})).await;
+    shop.provider.behaviour().tokens =
+        json!({"id_token": null, "refresh_token": null, "expires_in": 1});
+    assert!(
+        refreshed(&shop, &mut browser)
+            .await
+            .header("set-cookie")
+            .is_some()
+    );
+    shop.provider.behaviour().tokens = json!({"expires_in": null});
+    assert!(
+        refreshed(&shop, &mut browser)
+            .await
+            .header("set-cookie")
+            .is_some()
+    );
+    let count = shop.provider.behaviour().refreshes;
+    let reply = browser.fetch("/").await;
+    assert_eq!(
+        (
+            reply.status,
+            reply.header("set-cookie"),
+            shop.provider.behaviour().refreshes
+        ),
+        (200, None, count)
+    );
+}
+
+#[tokio::test]
+async fn claims_outlast_a_lean_token_and_a_silent_userinfo_endpoint_but_not_their_removal() {
+    let shop = Shop::start(json!({"emails": ["ann@example.com"]}));
+    shop.provider.behaviour().tokens = json!({"expires_in": 1});
+    shop.provider.behaviour().claims = json!({"groups": ["token"]});
+    let mut browser = shop.logged_in().await;
+    let lean = json!({"email": null, "email_verified": null});
+    let info = json!({"sub": "ann-7", "email": "ann@example.com", "groups": ["info"]}).to_string();
+    let empty = json!({"sub": "ann-7"}).to_string();
+    for (claims, userinfo, status, groups) in [
+        (&lean, "", 200, Some("token")),
+        (&lean, "", 200, Some("token")),
+        (&lean, &info, 200, Some("info")),
+        (&lean, "", 401, Some("info")),
+        (&json!({}), &empty, 200, None),
+    ] {
+        shop.provider.behaviour().claims = claims.clone();
+        shop.provider.behaviour().userinfo = userinfo.to_owned();
+        shop.provider.behaviour().userinfo_status = Some(status);
+        assert_eq!(refreshed(&shop, &mut browser).await.status, 200);
+        assert_eq!(
+            shop.seen().header("x-consumer-groups"),
+            groups,
+            "{claims} {userinfo}"
+        );
+    }
+    shop.provider.behaviour().userinfo_status = Some(503);
+    assert_eq!(shop.browser().log_in(&shop.provider, "/").await.status, 503);
+}
+
+#[tokio::test]
+async fn a_copy_of_the_cookie_ends_with_the_logout_and_a_planted_one_hides_nothing() {
+    let shop = Shop::start(json!({}));
+    let mut browser = shop.logged_in().await;
+    let (mut copy, name) = (
+        browser.clone(),
+        browser.cookies.keys().next().unwrap().clone(),
+    );
+    copy.cookies
+        .insert(format!("a=1; {name}"), "1.planted".to_owned());
+    copy.cookies
+        .insert(format!(" {name}"), "1.planted".to_owned());
+    assert_eq!(copy.fetch("/").await.status, 200);
+    assert_eq!(browser.open("/oidc/logout").await.status, 302);
+    assert_eq!(copy.fetch("/").await.status, 401);
+}
+
+#[tokio::test]
+async fn no_cache_may_store_a_response_with_a_new_cookie() {
+    let upstream = TestUpstream::with(|_| {
+        let head = http::Response::builder()
+            .header("cdn-cache-control", "max-age=60")
+            .header("surrogate-control", "max-age=60");
+        std::future::ready(head.body(String::new()).unwrap())
+    });
+    let provider = Provider::start();
+    provider.behaviour().tokens = json!({"expires_in": 1});
+    let gateway = TestGateway::start(bundle(upstream.url(), &provider, json!({})));
+    let shop = Shop {
+        gateway,
+        provider,
+        upstream,
+    };
+    let reply = refreshed(&shop, &mut shop.logged_in().await).await;
+    let names = ["cache-control", "cdn-cache-control", "surrogate-control"];
+    assert_eq!(
+        names.map(|name| reply.header(name)),
+        [Some("no-store"), None, None]
+    );
+}
+
+#[tokio::test]
+async fn a_refresh_changes_the_claims_and_the_number_of_cookies() {
+    let (shop, mut browser) = with_short_tokens(json!({})).await;
+    shop.provider.behaviour().tokens = json!({"expires_in": 1});
+    for (size, parts) in [(13_000, 4), (5000, 2), (0, 1), (5000, 2)] {
+        shop.provider.behaviour().claims =
+            json!({"groups": [size.to_string()], "large": noise(size)});
+        refreshed(&shop, &mut browser).await;
+        assert_eq!(
+            (browser.fetch("/").await.status, browser.cookies.len()),
+            (200, parts)
+        );
+        assert_eq!(
+            shop.seen().header("x-consumer-groups").unwrap(),
+            size.to_string()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_ends_the_session_and_an_outage_does_not() {
+    let ((locked, mut out), (down, mut inside)) = (
+        with_short_tokens(json!({})).await,
+        with_short_tokens(json!({})).await,
+    );
+    locked.provider.behaviour().fails = Some((400, "invalid_grant"));
+    down.provider.behaviour().fails = Some((502, "bad_gateway"));
+    assert_eq!(refreshed(&down, &mut inside).await.status, 200);
+    assert_eq!(refreshed(&locked, &mut out).await.status, 200);
+    poll_until(DEADLINE, "the end of the session", async || {
+        out.fetch("/").await.status == 401
+    })
+    .await;
+    assert_eq!(
+        (out.open("/").await.status, inside.fetch("/").await.status),
+        (302, 200)
+    );
+    assert_eq!(locked.provider.behaviour().refreshes, 1);
+}
+
+#[tokio::test]
+async fn a_websocket_passes_with_a_session_and_carries_its_refresh() {
+    let upstream = RawUpstream::answering(
+        "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\nhello",
+    );
+    let provider = Provider::start();
+    provider.behaviour().tokens = json!({"expires_in": 1});
+    let gateway = TestGateway::start(bundle(upstream.url(), &provider, json!({})));
+    let mut browser = Browser::new(gateway.addr());
+    browser.log_in(&provider, "/").await;
+    poll_until(DEADLINE, "a new cookie", async || {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(browser.head(
+            "GET",
+            "/live",
+            "Connection: Upgrade\r\nUpgrade: websocket\r\n",
+        ))
+        .await;
+        let head = conn.read_head().await;
+        assert_eq!(
+            (head.status, conn.read_exact(5).await),
+            (101, b"hello".to_vec())
+        );
+        head.header("set-cookie").is_some()
+    })
+    .await;
+    assert!(!String::from_utf8_lossy(&upstream.received(0)).contains("dgate_oidc"));
+}
+
+#[tokio::test]
+async fn every_node_reads_the_cookie_also_after_a_restart() {
+    let (provider, upstream, ports) = (
+        Provider::start(),
+        TestUpstream::echo(),
+        [(); 2].map(|()| Reserved::any()),
+    );
+    let addresses = ports.each_ref().map(Reserved::addr);
+    let resources = bundle(upstream.url(), &provider, json!({}));
+    let nodes = addresses.map(|address| {
+        let cluster = json!({"listen": address, "secret": "a secret of the test cluster", "expect": 2, "seeds": addresses});
+        Process::start(json!({"storage": {}, "cluster": cluster, "resources": resources}))
+    });
+    for node in &nodes {
+        poll_until(2 * DEADLINE, "the route", async || {
+            Browser::new(node.addr()).fetch("/").await.status == 401
+        })
+        .await;
+    }
+    let [first, second] = nodes;
+    let mut browser = Browser::new(first.addr());
+    let callback = provider.authorize(&browser.open("/").await);
+    browser.gateway = second.addr();
+    assert_eq!(browser.open(&callback).await.status, 302);
+    let first = first.kill().serve(&[]);
+    browser.gateway = first.addr();
+    assert_eq!(browser.fetch("/").await.status, 200);
+
+    let stranger = Process::start(json!({"resources": resources}));
+    browser.gateway = stranger.addr();
+    assert_eq!(browser.fetch("/").await.status, 401);
+}

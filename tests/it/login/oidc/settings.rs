@@ -1,0 +1,81 @@
+//! The settings for groups, the login and the logout, and routes whose settings differ.
+
+use super::provider::{Browser, Provider, query_of};
+use super::{Shop, oidc};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+#[tokio::test]
+async fn groups_come_from_the_named_claim() {
+    let claims = json!({"groups": ["usual"], "realm_access": {"roles": ["a", "b"]}, "https://shop.test/role": "c"});
+    for (name, groups) in [
+        ("realm_access.roles", Some("a,b")),
+        ("https://shop.test/role", Some("c")),
+        ("missing", None),
+    ] {
+        let shop = Shop::start(json!({"groups_claim": name}));
+        shop.provider.behaviour().claims = claims.clone();
+        assert_eq!(shop.logged_in().await.fetch("/").await.status, 200);
+        let seen = shop
+            .seen()
+            .header("x-consumer-groups")
+            .map(|list| list.replace(' ', ""));
+        assert_eq!(seen.as_deref(), groups, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn the_login_and_the_logout_go_where_the_settings_say() {
+    let shop = Shop::start(
+        json!({"parameters": {"audience": "https://api.test/?a&b"}, "after_logout": "/bye"}),
+    );
+    let login = shop.browser().open("/").await;
+    assert_eq!(
+        query_of(login.header("location").unwrap())["audience"],
+        "https://api.test/?a&b"
+    );
+    let logout = shop.logged_in().await.open("/oidc/logout").await;
+    assert_eq!(
+        query_of(logout.header("location").unwrap())["post_logout_redirect_uri"],
+        "http://shop.test/bye"
+    );
+
+    for field in ["after_logout", "logout_url"] {
+        let shop = Shop::start(json!({field: "https://id.test/out?to=shop"}));
+        shop.provider.behaviour().discovery = json!({"end_session_endpoint": null});
+        let logout = shop.logged_in().await.open("/oidc/logout").await;
+        assert_eq!(
+            logout.header("location"),
+            Some("https://id.test/out?to=shop")
+        );
+    }
+}
+
+#[tokio::test]
+async fn routes_share_a_login_and_each_keeps_its_own_session_limit() {
+    let (provider, upstream) = (Provider::start(), TestUpstream::echo());
+    provider.behaviour().tokens = json!({"expires_in": 1});
+    let mut bundle = proxy_to(upstream.url());
+    let mut strict = bundle["routes"][0].clone();
+    bundle["routes"][0]["plugins"] = json!([oidc(&provider, json!({}))]);
+    (strict["name"], strict["paths"]) = ("strict".into(), json!(["/admin"]));
+    strict["plugins"] = json!([oidc(
+        &provider,
+        json!({"session": "5s", "groups_claim": "roles"})
+    )]);
+    bundle["routes"].as_array_mut().unwrap().push(strict);
+    let gateway = TestGateway::start(bundle);
+    let mut browser = Browser::new(gateway.addr());
+    browser.log_in(&provider, "/").await;
+    assert_eq!(browser.fetch("/admin").await.status, 200);
+    poll_until(DEADLINE, "the end of the short session", async || {
+        // This browser loses its new cookie, so the other route meets the same refresh.
+        let status = browser.clone().fetch("/admin").await.status;
+        assert_eq!(browser.fetch("/").await.status, 200);
+        status == 401
+    })
+    .await;
+    assert_eq!(browser.cookies.len(), 1);
+}
