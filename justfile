@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install browser nextest
+verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install node nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -162,13 +162,13 @@ install:
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
-# Lint and run the tests with Chromium and an OpenID provider
+# Lint and run the tests with Chromium, an OpenID provider and the suite for HTTP caches
 [group('verify')]
-browser:
+node:
     cargo build --locked -p dgate --bin dgate
-    npm --prefix tests/browser ci --no-audit --no-fund --ignore-scripts
-    npm --prefix tests/browser run lint
-    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/browser test
+    npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    npm --prefix tests/node run lint
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 
 # Run all tests with the limits of CI
 [group('verify')]

@@ -3,16 +3,21 @@
 use dgate_core::Registry;
 use dgate_plugin_acl::Acl;
 use dgate_plugin_basic_auth::BasicAuth;
+use dgate_plugin_body_validation::BodyValidation;
+use dgate_plugin_cache::Cache;
+use dgate_plugin_compress::CompressLayer;
 use dgate_plugin_concurrency_limit::ConcurrencyLimitLayer;
 use dgate_plugin_cors::CorsLayer;
 use dgate_plugin_csrf::Csrf;
 use dgate_plugin_error_pages::ErrorPagesLayer;
+use dgate_plugin_fault_injection::FaultInjection;
 use dgate_plugin_files::Files;
 use dgate_plugin_forward_auth::ForwardAuth;
 use dgate_plugin_hmac_auth::HmacAuth;
 use dgate_plugin_ip_restriction::IpRestriction;
 use dgate_plugin_jwt::Jwt;
 use dgate_plugin_key_auth::KeyAuth;
+use dgate_plugin_mirror::Mirror;
 use dgate_plugin_mock::Mock;
 use dgate_plugin_oidc::Oidc;
 use dgate_plugin_rate_limit::RateLimitLayer;
@@ -22,6 +27,7 @@ use dgate_plugin_request_size_limit::RequestSizeLimit;
 use dgate_plugin_request_timeout::RequestTimeoutLayer;
 use dgate_plugin_request_transform::RequestTransform;
 use dgate_plugin_response_transform::ResponseTransform;
+use dgate_plugin_traffic_split::TrafficSplit;
 
 /// All of them.
 pub(crate) fn built_in() -> Registry {
@@ -44,11 +50,18 @@ pub(crate) fn built_in() -> Registry {
         .add::<ConcurrencyLimitLayer>()
         .add::<RequestSizeLimit>()
         .add::<RequestTimeoutLayer>()
+        .add::<BodyValidation>()
         // Changes to requests and responses.
+        .add::<CompressLayer>()
         .add::<RequestTransform>()
         .add::<ResponseTransform>()
         .add::<ErrorPagesLayer>()
+        // The way to the upstream.
+        .add::<TrafficSplit>()
+        .add::<Mirror>()
+        .add::<FaultInjection>()
         // Responses without an upstream.
+        .add::<Cache>()
         .add::<Files>()
         .add::<Redirect>()
         .add::<Mock>();

@@ -50,5 +50,6 @@ mod tables;
 mod tls;
 mod tolerance;
 mod traffic;
+mod traffic_plugins;
 mod upgrade;
 mod upstream;

@@ -136,6 +136,14 @@ kinds! {
     Shutdown = 503 "shutdown" Gateway "The gateway shut down before the end of the response";
     /// The plugin `files` has no file for the path.
     NoFile = 404 "no_file" Client "No file matches this request";
+    /// The route does not accept the media type or the encoding of the request body.
+    UnsupportedMediaType = 415 "unsupported_media_type" Client "The type of the request body is not supported";
+    /// The request body does not match the schema of the route.
+    InvalidBody = 422 "invalid_body" Client "The request body is invalid";
+    /// The plugin `fault-injection` has aborted the request, with its own status.
+    Injected = 503 "fault_injected" Gateway "The gateway has injected a fault";
+    /// The request has `Cache-Control: only-if-cached`, and the cache has no response for it.
+    NotCached = 504 "not_cached" Client "No stored response matches this request";
 }
 
 impl ErrorKind {

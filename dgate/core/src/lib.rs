@@ -5,7 +5,7 @@
 //!
 //! | Modules | Subject |
 //! | --- | --- |
-//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`error`] [`exchange`] `handover` [`key`] [`metrics`] [`pem`] `places` [`quota`] [`target`] [`units`] | basic types |
+//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` [`quota`] [`target`] [`units`] | basic types |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, values of requests in texts, error responses |
 //! | [`layer`] | traffic layers, one per file |
 //! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | the five hooks, native plugins, copies of requests |
@@ -17,6 +17,7 @@ pub mod body;
 #[doc(hidden)]
 pub mod buffer;
 pub mod consumer;
+pub mod content;
 pub mod error;
 pub mod exchange;
 #[doc(hidden)]
@@ -25,7 +26,11 @@ pub mod frames;
 pub mod fuzz;
 #[doc(hidden)]
 pub mod handover;
+#[cfg(feature = "json-schema")]
+pub mod json_schema;
 pub mod key;
+#[cfg(feature = "matcher")]
+pub mod matcher;
 pub mod metrics;
 #[cfg(feature = "origin-pattern")]
 pub mod origin_pattern;
@@ -66,5 +71,6 @@ pub use key::Key;
 pub use pipeline::{Next, Pipeline, PipelineBuilder, PipelineLayer};
 pub use plugin::{FieldError, Plugin, Setup};
 pub use registry::Registry;
+pub use shadow::RequestCopies;
 pub use target::Target;
 pub use upstream::Upstream;

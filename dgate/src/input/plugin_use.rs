@@ -1,18 +1,21 @@
 //! An entry of `plugins` in the configuration file or in a resource.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// A plugin by name, with its configuration.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("type" = ["object", "string"], "minLength" = 1))]
 #[non_exhaustive]
 pub struct PluginUse {
     /// Name of the plugin.
     #[schemars(length(min = 1))]
     pub name: String,
     /// Configuration of the plugin, as described by its schema. Empty by default.
-    #[serde(default = "empty", deserialize_with = "null_as_empty")]
+    #[serde(default = "empty")]
     #[schemars(schema_with = "map")]
     pub config: serde_json::Value,
 }
@@ -27,12 +30,40 @@ impl PluginUse {
     }
 }
 
-fn empty() -> serde_json::Value {
-    serde_json::Value::Object(serde_json::Map::new())
+/// A plugin without a configuration can be written as its name.
+impl<'de> Deserialize<'de> for PluginUse {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Forms)
+    }
 }
 
-fn null_as_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<serde_json::Value, D::Error> {
-    Ok(Option::deserialize(from)?.unwrap_or_else(empty))
+struct Forms;
+
+impl<'de> Visitor<'de> for Forms {
+    type Value = PluginUse;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the name of a plugin, or a map with `name` and `config`")
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<PluginUse, E> {
+        Ok(PluginUse::new(name, empty()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<PluginUse, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields {
+            name: String,
+            config: Option<serde_json::Value>,
+        }
+        let Fields { name, config } = Fields::deserialize(MapAccessDeserializer::new(map))?;
+        Ok(PluginUse::new(name, config.unwrap_or_else(empty)))
+    }
+}
+
+fn empty() -> serde_json::Value {
+    serde_json::Value::Object(serde_json::Map::new())
 }
 
 fn map(_: &mut SchemaGenerator) -> Schema {

@@ -37,6 +37,8 @@ fn is_new(plugin: &PluginUse) -> bool {
     let has = |field: &str| plugin.config.get(field).is_some();
     match &*plugin.name {
         "csrf" | "error-pages" | "files" | "forward-auth" | "hmac-auth" | "oidc" => true,
+        "body-validation" | "cache" | "compress" | "fault-injection" | "mirror"
+        | "traffic-split" => true,
         "mock" | "redirect" | "request-transform" | "response-transform" => {
             ["placeholders", "keep", "errors"].into_iter().any(has)
         }

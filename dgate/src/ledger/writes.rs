@@ -10,6 +10,7 @@ use super::{Change, Command, Entry, Ledger, Rejection, layout};
 use crate::config::{Diagnostic, Span, join, shortened};
 use crate::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
 use crate::store::Batch;
+use dgate_core::json_schema::can_explain;
 use jsonschema::Validator;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -244,13 +245,25 @@ impl<'a> Writes<'a> {
             self.validators.insert(key, (stored.clone(), made.clone()));
             made
         });
-        let mut fits = true;
-        for error in validator.iter().flat_map(|v| v.iter_errors(&document.data)) {
+        let Some(validator) = validator.filter(|v| !v.is_valid(&document.data)) else {
+            return Some(ttl);
+        };
+        if !collection
+            .schema
+            .as_ref()
+            .is_some_and(|schema| can_explain(schema, &document.data))
+        {
+            wrong(
+                "/data",
+                format!("does not match the schema of collection `{name}`"),
+            );
+            return None;
+        }
+        for error in validator.iter_errors(&document.data) {
             let steps = format!("{}{}", join("", "data"), error.instance_path().as_str());
             wrong(&steps, format!("{error} (schema of collection `{name}`)"));
-            fits = false;
         }
-        fits.then_some(ttl)
+        None
     }
 
     fn delete(&mut self, key: Key) -> Result<(), Rejection> {

@@ -4,8 +4,7 @@ use super::declared::Declared;
 use super::{default_namespace, is_default, wrong_field};
 use crate::input::{Diagnostic, NAME, Node};
 use dgate_core::units::Duration;
-use jsonschema::error::ValidationErrorKind;
-use jsonschema::{PatternOptions, Validator};
+use jsonschema::Validator;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -65,24 +64,7 @@ impl Collection {
         let Some(schema) = &self.schema else {
             return Ok(None);
         };
-        jsonschema::options()
-            // This engine takes linear time for every pattern. It rejects look-around and back references.
-            .with_pattern_options(PatternOptions::regex())
-            .build(schema)
-            .map(Some)
-            .map_err(|error| {
-                let what = match error.kind() {
-                    // The text of the library suggests a build option for external references, which users do not have.
-                    ValidationErrorKind::Referencing(_) => {
-                        "`$ref` must point to a part of the same schema".to_owned()
-                    }
-                    _ => error.to_string(),
-                };
-                match error.instance_path().as_str() {
-                    "" => what,
-                    path => format!("{path}: {what}"),
-                }
-            })
+        dgate_core::json_schema::compile(schema, false).map(Some)
     }
 
     pub(super) fn check(&self, node: &Node, prefix: &str) -> Vec<Diagnostic> {

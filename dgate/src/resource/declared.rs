@@ -38,6 +38,15 @@ impl Declared {
         {
             fields.remove(last);
         }
+        // Earlier releases and the command line know only the long form of a plugin.
+        let plugins = json.get_mut("plugins").and_then(Json::as_array_mut);
+        for name in plugins
+            .into_iter()
+            .flatten()
+            .filter(|plugin| plugin.is_string())
+        {
+            *name = serde_json::json!({ "name": name.take() });
+        }
         let Json::Object(fields) = json else {
             return Self::default();
         };

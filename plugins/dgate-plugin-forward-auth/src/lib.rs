@@ -146,6 +146,7 @@ impl Plugin for ForwardAuth {
             self.request_headers.as_ref(),
             &self.upstream_headers,
         )?;
+        ctx.set_personal();
         let deadline = Instant::now() + self.timeout.get();
         let response = self.ask(headers, deadline).await;
         self.upstream_headers.remove_from(&mut req);

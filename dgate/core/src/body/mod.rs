@@ -81,7 +81,10 @@ pub(crate) fn size_with(bytes: u64, mut rest: SizeHint) -> SizeHint {
 type Polled = Poll<Option<Result<Frame<Bytes>, axum_core::Error>>>;
 
 /// Calls `observer` after each poll of a body, with the result and the rest of the body.
-fn observe(body: &mut Body, observer: impl FnMut(&Polled, &Body) + Send + Unpin + 'static) {
+pub(crate) fn observe(
+    body: &mut Body,
+    observer: impl FnMut(&Polled, &Body) + Send + Unpin + 'static,
+) {
     let inner = std::mem::take(body);
     *body = Body::new(Observed { inner, observer });
 }

@@ -10,6 +10,7 @@ mod connection;
 mod id;
 mod observer;
 mod shadow;
+mod sharing;
 
 pub use address::PublicAddress;
 pub use client::{Client, ClientCert, ClientTls};
@@ -19,6 +20,7 @@ pub(crate) use id::{random_u128, write_hex};
 pub use observer::Observer;
 #[doc(hidden)]
 pub use shadow::Background;
+pub(crate) use sharing::Chosen;
 
 use crate::body::Request;
 use crate::consumer::Consumers;
@@ -64,6 +66,8 @@ struct Inner {
     revision: AtomicU64,
     attempt: AtomicU32,
     hooked: AtomicBool,
+    /// See [`Exchange::detach_client`].
+    detached: AtomicBool,
     max_buffered_body: AtomicU64,
     /// Whether `max_buffered_body` also applies to routes with their own `max_body`.
     buffer_limit_is_fixed: AtomicBool,
@@ -186,6 +190,7 @@ impl Exchange {
             revision: AtomicU64::new(0),
             attempt: AtomicU32::new(0),
             hooked: AtomicBool::new(false),
+            detached: AtomicBool::new(false),
             max_buffered_body: AtomicU64::new(u64::MAX),
             buffer_limit_is_fixed: AtomicBool::new(false),
             max_body: AtomicU64::new(u64::MAX),

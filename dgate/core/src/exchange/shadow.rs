@@ -80,28 +80,34 @@ impl Exchange {
         }
     }
 
-    /// The exchange for a copy of this request, with what layers in front of the router have stored. It has no access to
-    /// the client's connection.
-    pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
+    /// The exchange for a copy of this request. It has no access to the client's connection, and no hooks.
+    pub(crate) fn bare_copy(&self, mark: HeaderValue) -> Self {
         let client = Client {
             connection: None,
             ..self.0.client.clone()
         };
         let mut copy = Self::with_id(self.0.id.clone(), client);
         let (from, to) = (&self.0, copy.unshared());
+        to.identity = from.identity.clone();
+        to.guest = from.guest.clone();
         to.shadow = Box::new(Shadow {
             mark,
             discarded: AtomicBool::new(false),
             background: watch::Sender::default(),
         })
         .into();
+        copy
+    }
+
+    /// Like [`Self::bare_copy`], with what layers in front of the router have stored.
+    pub(crate) fn copy(&self, mark: HeaderValue) -> Self {
+        let mut copy = self.bare_copy(mark);
+        let (from, to) = (&self.0, copy.unshared());
         to.revision = from.revision.load(Relaxed).into();
         to.hooked = from.hooked.load(Relaxed).into();
         to.max_buffered_body = from.max_buffered_body.load(Relaxed).into();
         to.buffer_limit_is_fixed = from.buffer_limit_is_fixed.load(Relaxed).into();
         to.max_body = from.max_body.load(Relaxed).into();
-        to.identity = from.identity.clone();
-        to.guest = from.guest.clone();
         to.hidden = from.hidden.lock().clone().into();
         to.target = from.target.lock().clone().into();
         to.vars = from.vars.lock().clone().into();

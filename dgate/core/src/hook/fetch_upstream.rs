@@ -60,6 +60,13 @@ pub(super) fn record(ctx: &Exchange, hooks: &Arc<dyn Hooks>) {
     ctx.set_hooked();
 }
 
+impl Exchange {
+    /// Whether a `fetch_upstream` hook will be asked for the upstream. It is known when the request handlers run.
+    pub fn has_fetch_upstream(&self) -> bool {
+        self.hooked() && self.vars().get::<Recorded>().is_some()
+    }
+}
+
 struct NoHooks;
 
 impl Hooks for NoHooks {

@@ -81,6 +81,12 @@ impl Next {
         })
     }
 
+    /// The same handlers in front of another service.
+    #[must_use]
+    pub fn with_service(self, service: Pipeline) -> Self {
+        Self { service, ..self }
+    }
+
     /// What follows the last handler.
     pub(crate) fn of(ctx: Exchange, service: Pipeline) -> Self {
         Self {

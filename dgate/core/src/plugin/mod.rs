@@ -69,6 +69,8 @@ pub trait Plugin: Sized + Send + Sync + 'static {
     /// Whether only one such plugin decides about a request. It runs before all other plugins, wherever it is listed.
     /// If several apply, only the one in the most specific place runs (route, service, namespace, global).
     const DECIDES_ALONE: bool = false;
+    /// Whether its `request_handler` needs a [`Next`] that responds. A route with only such handlers is rejected.
+    const PASSES_ON: bool = false;
     /// The type of its configuration. Add `#[serde(deny_unknown_fields)]`. The documentation of the fields appears in
     /// the manual. `()` takes no configuration.
     type Config: DeserializeOwned + JsonSchema;

@@ -8,7 +8,7 @@ use super::secret_key::SecretKey;
 use crate::body::{BoxError, BoxFuture, Response};
 use crate::handover::Handover;
 use crate::metrics::{Counter, Gauge};
-use crate::pipeline::{Pipeline, PipelineLayer};
+use crate::pipeline::{Inner, Pipeline, PipelineLayer};
 use crate::placeholder::{Escape, Reads, Template};
 use crate::quota::Quota;
 use axum_core::response::IntoResponse;
@@ -42,7 +42,11 @@ pub struct Setup {
 
 /// A service that a plugin has declared with [`Setup::service`].
 #[derive(Clone, Debug)]
-pub struct ServiceRef(pub(crate) Arc<str>);
+pub struct ServiceRef {
+    pub(crate) name: Arc<str>,
+    /// From [`Setup::with_service`].
+    pub(crate) given: Option<Pipeline>,
+}
 
 impl Setup {
     /// A setup for a place in a namespace.
@@ -61,7 +65,19 @@ impl Setup {
     pub fn service(&self, pointer: impl Into<String>, name: &str) -> ServiceRef {
         let mut declared = self.link.declared.lock();
         declared.services.push(Reference::new(pointer, name));
-        ServiceRef(name.into())
+        ServiceRef {
+            name: name.into(),
+            given: self.link.services.get(name).cloned(),
+        }
+    }
+
+    /// Gives a name to a service, for a plugin that is used without a gateway.
+    #[must_use]
+    pub fn with_service(mut self, name: impl Into<String>, service: impl Inner) -> Self {
+        self.link
+            .services
+            .insert(name.into(), Pipeline::new(service));
+        self
     }
 
     /// Like [`Self::service`], for a consumer.
@@ -252,7 +268,7 @@ impl Setup {
         let link = Link {
             plugin,
             host: host.clone(),
-            declared: Arc::default(),
+            ..Link::default()
         };
         Self {
             link,
@@ -336,6 +352,7 @@ struct Link {
     plugin: &'static str,
     host: PluginHost,
     declared: Arc<Mutex<Declarations>>,
+    services: HashMap<String, Pipeline>,
 }
 
 // Programs may rely on these traits of `Setup`. A panic leaves nothing here half changed.

@@ -36,6 +36,7 @@ pub struct Entry {
     name: &'static str,
     hooks: HookSet,
     consumers: bool,
+    passes_on: bool,
     decides_alone: bool,
     /// Created on first use, because most plugins are never configured.
     schema: LazyLock<Value>,
@@ -94,6 +95,7 @@ impl Registry {
                 name: P::NAME,
                 hooks: P::HOOKS,
                 consumers: P::CONSUMERS,
+                passes_on: P::PASSES_ON,
                 decides_alone: P::DECIDES_ALONE,
                 schema: LazyLock::new(schema::<P> as fn() -> Value),
                 make,
@@ -132,6 +134,10 @@ impl Entry {
     /// Whether it needs the consumers of its namespace.
     pub fn consumers(&self) -> bool {
         self.consumers
+    }
+    /// See [`Plugin::PASSES_ON`].
+    pub fn passes_on(&self) -> bool {
+        self.passes_on
     }
     /// Whether it [decides alone](Plugin::DECIDES_ALONE).
     pub fn decides_alone(&self) -> bool {

@@ -4,14 +4,17 @@
 //! Copies::prepare    keeps the request head, before the route changes it
 //! Prepared::after    follows the original response to its end                (`original`)
 //! Prepared::start    sends the copy in a task, and passes both outcomes on
+//! RequestCopies      sends a copy with its body, and does not wait for the original (`beside`)
 //! ```
 //!
 //! A copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true. Limits, circuit breakers and health checks
 //! ignore it.
 
+mod beside;
 mod original;
 mod outcome;
 
+pub use beside::RequestCopies;
 pub use outcome::{MAX_BODY, Outcome};
 
 use crate::body::{Body, BoxFuture, Request};
@@ -21,7 +24,7 @@ use crate::pipeline::Pipeline;
 use http::{HeaderValue, Method, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
-use outcome::{ModuleLimits, guarded, is_stream};
+use outcome::{ModuleLimits, guarded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -119,24 +122,16 @@ impl Copies {
         req: &Request,
         destination: impl Destination,
     ) -> Option<Prepared> {
-        let (headers, body) = (req.headers(), req.body());
+        let body = req.body();
         if !body.is_end_stream() && body.size_hint().exact() != Some(0) {
             self.skip(Skip::Body);
             return None;
         }
-        let connection = ctx.client().connection.as_ref();
-        if ctx.wants_upgrade()
-            || connection.is_some_and(Connection::owns)
-            || headers.get(header::ACCEPT).is_some_and(is_stream)
-        {
+        if !can_be_copied(ctx, req) {
             self.skip(Skip::Stream);
             return None;
         }
-        let mut copy = Request::new(Body::empty());
-        *copy.method_mut() = req.method().clone();
-        *copy.uri_mut() = req.uri().clone();
-        *copy.version_mut() = req.version();
-        *copy.headers_mut() = headers.clone();
+        let mut copy = head_of(req);
         *copy.extensions_mut() = req.extensions().clone();
         copy.extensions_mut().remove::<Exchange>();
         Some(Prepared {
@@ -151,6 +146,31 @@ impl Copies {
     fn skip(&self, why: Skip) {
         self.skipped[why as usize].fetch_add(1, Relaxed);
     }
+}
+
+/// Upgrades and event streams cannot be copied, nor requests that belong to a login of their connection.
+fn can_be_copied(ctx: &Exchange, req: &Request) -> bool {
+    let accepts_stream = req
+        .headers()
+        .get(header::ACCEPT)
+        .is_some_and(crate::content::is_stream);
+    !(ctx.wants_upgrade()
+        || accepts_stream
+        || ctx
+            .client()
+            .connection
+            .as_ref()
+            .is_some_and(Connection::owns))
+}
+
+/// A request with the same head, without extensions.
+fn head_of(req: &Request) -> Request {
+    let mut copy = Request::new(Body::empty());
+    *copy.method_mut() = req.method().clone();
+    *copy.uri_mut() = req.uri().clone();
+    *copy.version_mut() = req.version();
+    *copy.headers_mut() = req.headers().clone();
+    copy
 }
 
 /// A copy that has not started.

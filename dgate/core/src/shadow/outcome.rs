@@ -2,12 +2,13 @@
 
 use super::Copies;
 use crate::body::Response;
+use crate::content::is_stream;
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Exchange, Observer};
 use crate::metrics::RouteMetrics;
 use crate::reply::{problem, take_error};
 use futures_util::FutureExt;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use http_body_util::BodyExt;
 use std::pin::pin;
 use std::sync::Arc;
@@ -121,19 +122,6 @@ impl Outcome {
         self.status == StatusCode::SWITCHING_PROTOCOLS
             || (self.headers.get(header::CONTENT_TYPE)).is_some_and(is_stream)
     }
-}
-
-/// Whether a `Content-Type`, or the first choice of an `Accept`, is a type for streams.
-pub(super) fn is_stream(value: &HeaderValue) -> bool {
-    let types = [
-        "text/event-stream",
-        "multipart/x-mixed-replace",
-        "application/grpc",
-    ];
-    types.iter().any(|name| {
-        let start = value.as_bytes().get(..name.len());
-        start.is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))
-    })
 }
 
 /// Turns a panic of `work` into an error.

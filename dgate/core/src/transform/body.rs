@@ -3,7 +3,7 @@
 use super::JsonOperations;
 use crate::body::Body;
 use crate::error::{Error, ErrorKind};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, header};
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 
@@ -47,8 +47,7 @@ pub async fn rewrite(
     if operations.is_empty() || body.is_end_stream() || !is_json(headers) {
         return Ok(Rewritten::Untouched(body));
     }
-    let coded = |value: &HeaderValue| !value.as_bytes().eq_ignore_ascii_case(b"identity");
-    if headers.get_all(header::CONTENT_ENCODING).iter().any(coded) {
+    if crate::content::is_encoded(headers) {
         return Err(Error::new(invalid).with_detail("compressed bodies cannot be transformed"));
     }
     let too_large = || {
@@ -77,8 +76,6 @@ pub async fn rewrite(
     };
     headers.remove(header::TRANSFER_ENCODING);
     headers.insert(header::CONTENT_LENGTH, changed.len().into());
-    for digest in ["content-md5", "digest", "content-digest", "repr-digest"] {
-        headers.remove(digest);
-    }
+    crate::content::remove_digests(headers);
     Ok(Rewritten::Done(Body::from(changed)))
 }

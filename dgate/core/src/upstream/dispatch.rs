@@ -36,7 +36,7 @@ impl Dispatch {
             client: &self.client,
             peer: &endpoint.peer,
             transfer: Transfer {
-                client: ctx.client().connection.as_ref(),
+                client: ctx.waiting_client(),
                 via: self.via.as_ref(),
                 idle: self.timeouts.idle,
             },

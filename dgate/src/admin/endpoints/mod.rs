@@ -13,6 +13,7 @@
 
 mod apply;
 mod backup;
+mod cache;
 mod catalog;
 #[cfg(feature = "tls")]
 mod certificates;
@@ -123,6 +124,13 @@ endpoints! {
     /// Order an automatic certificate now
     RENEW_CERTIFICATE if "cli" = POST "/api/v1/certificate/{name}/renew", Write, certificates::renew(NoQuery)
         { .gives(202, Json(typed::<CertificateStatus>())).fails_with(&[400, 403, 404, 409, 503]) };
+
+    /// Remove stored responses of a namespace, on all nodes
+    PURGE_NAMESPACE = DELETE "/api/v1/cache/{namespace}", Write, cache::of_namespace(PurgeQuery)
+        { .gives(200, Json(typed::<Purged>())).fails_with(&[400, 403, 404, 422, 503]) };
+    /// Remove stored responses of a route, on all nodes
+    PURGE_ROUTE = DELETE "/api/v1/cache/{namespace}/{name}", Write, cache::of_route(PurgeQuery)
+        { .gives(200, Json(typed::<Purged>())).fails_with(&[400, 403, 404, 422, 503]) };
 
     /// List the nodes of the cluster
     CLUSTER_STATUS if "cluster" = GET "/api/v1/cluster", Read, cluster::status(NoQuery)

@@ -5,6 +5,8 @@ use crate::admin::call::{Answer, Call};
 use crate::admin::messages::AnyQuery;
 use crate::admin::problem::Refusal;
 use crate::control::Rejection;
+use bytes::Bytes;
+use dgate_core::plugin::AdminHandler;
 use dgate_core::{BoxError, Error, ErrorKind, FieldError};
 use futures_util::FutureExt;
 use http::Uri;
@@ -25,14 +27,22 @@ pub(super) async fn call(call: Call<AnyQuery>) -> Answer {
         ))
     })?;
     head.uri = below_plugin(&head.uri).ok_or_else(|| Refusal::malformed("invalid path"))?;
-    let req = http::Request::from_parts(head, call.bytes);
+    run(
+        &plugin,
+        handler,
+        http::Request::from_parts(head, call.bytes),
+    )
+    .await
+}
+
+pub(super) async fn run(plugin: &str, handler: AdminHandler, req: http::Request<Bytes>) -> Answer {
     let work = AssertUnwindSafe(async move { handler(req).await }).catch_unwind();
     let result = match tokio::time::timeout(TIMEOUT, work).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err("the handler panicked".into()),
         Err(_) => Err(format!("no response within {TIMEOUT:?}").into()),
     };
-    result.map_err(|error| refusal(&plugin, error))
+    result.map_err(|error| refusal(plugin, error))
 }
 
 /// The path and the query after `/plugin/{name}`.

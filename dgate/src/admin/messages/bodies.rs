@@ -195,6 +195,12 @@ pub(crate) struct PathDifference {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Purged {
+    /// The number of responses that this node has removed.
+    pub(crate) purged: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Certificates {
     pub(crate) items: Vec<CertificateStatus>,
 }

@@ -48,6 +48,15 @@ pub(crate) struct DeleteQuery {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+pub(crate) struct PurgeQuery {
+    /// Only the responses for this path and query, such as `/shop?id=1`. A `*` at its end stands for any rest.
+    pub(crate) path: Option<String>,
+    /// Only the responses with one of these tags in `Cache-Tag` or `Surrogate-Key`, separated by commas.
+    pub(crate) tag: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct CredentialQuery {
     /// Type of the credential, if two types have the same id.
     #[schemars(extend("enum" = CREDENTIAL_TYPES))]

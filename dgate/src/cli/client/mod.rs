@@ -3,6 +3,7 @@
 mod apply;
 mod backup;
 mod bundle;
+mod cache;
 mod certificates;
 mod changes;
 #[cfg(feature = "cluster")]
@@ -95,6 +96,11 @@ pub(super) enum Command {
     /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE writes everything to
     /// an encrypted backup, which `dgate apply -f FILE` restores.
     Export(history::Export),
+    /// Remove responses from the cache
+    Cache {
+        #[command(subcommand)]
+        command: cache::Cache,
+    },
     /// List, print or renew the certificates for HTTPS
     Certificate {
         #[command(subcommand)]
@@ -131,6 +137,7 @@ impl Command {
             Self::Revisions(revisions) => revisions.run().map(done),
             Self::Rollback(rollback) => rollback.run().map(done),
             Self::Export(export) => export.run().map(done),
+            Self::Cache { command } => command.run().map(done),
             Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]
             Self::Cluster { command } => command.run(),

@@ -103,9 +103,14 @@ impl Add {
         let schema = plugins::one(&api, name, &what)?["schema"].take();
         let mut config = json!({});
         fields::set(&mut config, &self.fields, &schema)?;
-        let new = json!({"name": name, "config": config});
+        let long = json!({"name": name, "config": config});
+        let new = if self.fields.is_empty() {
+            json!({"name": name})
+        } else {
+            long.clone()
+        };
         let edit = |list: &mut Vec<Value>| {
-            if list.contains(&new) {
+            if list.contains(&new) || list.contains(&long) {
                 return Ok(());
             }
             if find(list, name).is_some() {

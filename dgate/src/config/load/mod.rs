@@ -473,7 +473,9 @@ fn interpret(text: &str, path: &[&str], schema: &Json) -> Node {
     let items = text.split(',').map(str::trim);
     let items = items.filter(|item| !item.is_empty()).map(string);
     let list = Node::new(Value::List(items.collect()));
-    let mut readings = json.clone().into_iter().chain([string(text), list]);
+    // Broken JSON is not a list of the names of plugins, whose errors would quote its secrets.
+    let list = (path.last() != Some(&"plugins") || !text.contains(['[', '{', '"'])).then_some(list);
+    let mut readings = json.clone().into_iter().chain([string(text)]).chain(list);
     let valid = below(schema, path).and_then(|part| readings.find(|one| fits(one, part, schema)));
     valid.or(json).unwrap_or_else(|| string(text))
 }

@@ -72,7 +72,7 @@ pub fn has_dot_segments(path: &str) -> bool {
 /// Decodes the value of a parameter. Invalid UTF-8 becomes U+FFFD.
 pub fn decode(segment: &str) -> Cow<'_, str> {
     if segment.contains('%') {
-        decode_with(segment, |byte| byte)
+        percent_encoding::percent_decode_str(segment).decode_utf8_lossy()
     } else {
         Cow::Borrowed(segment)
     }
@@ -94,11 +94,7 @@ pub(crate) fn as_sent<'s>(sent: &'s str, normal: &str, part: &str) -> Option<&'s
 
 /// Decodes a name or value of a query string. `+` becomes a space.
 pub fn decode_query(text: &str) -> Cow<'_, str> {
-    if text.contains(['%', '+']) {
-        decode_with(text, |byte| if byte == b'+' { b' ' } else { byte })
-    } else {
-        Cow::Borrowed(text)
-    }
+    dgate_core::matcher::decode_query(text)
 }
 
 /// Appends the normalized form of a text without `/`. The caller handles dot segments.
@@ -208,27 +204,6 @@ fn rewrite(path: &str) -> String {
 
 fn push_escaped(out: &mut String, byte: u8) {
     out.push_str(percent_encoding::percent_encode_byte(byte));
-}
-
-fn decode_with(text: &str, plain: impl Fn(u8) -> u8) -> Cow<'_, str> {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        match escape(bytes, at) {
-            Some(value) => {
-                out.push(value);
-                at += 3;
-            }
-            None => {
-                out.push(plain(byte));
-                at += 1;
-            }
-        }
-    }
-    let lossy =
-        |error: std::string::FromUtf8Error| String::from_utf8_lossy(error.as_bytes()).into_owned();
-    Cow::Owned(String::from_utf8(out).unwrap_or_else(lossy))
 }
 
 #[cfg(test)]

@@ -323,6 +323,13 @@ impl Run<'_> {
         let handled = plugins
             .iter()
             .map(|p| &p.hooks)
+            .filter(|hooks| {
+                !self
+                    .compiler
+                    .registry
+                    .get(hooks.name())
+                    .is_some_and(|p| p.passes_on())
+            })
             .chain(&inputs.modules)
             .any(|hooks| hooks.points().contains(HookSet::REQUEST_HANDLER));
         if upstream.is_none() && !handled {
@@ -361,8 +368,8 @@ impl Run<'_> {
         if !referenced.is_empty() {
             let upstreams = referenced
                 .iter()
-                .map(|(name, s)| (name.clone(), s.upstream.clone()));
-            let upstreams: BTreeMap<String, Upstream> = upstreams.collect();
+                .map(|(name, s)| (name.clone(), [s.upstream.clone(), for_route(&s.upstream)]));
+            let upstreams: BTreeMap<String, [Upstream; 2]> = upstreams.collect();
             info.referenced_services = Some(Arc::new(upstreams));
         }
         info.consumers.clone_from(&inputs.consumers);

@@ -1,4 +1,4 @@
-//! Tests of `oidc`. `tests/browser` has those with a real provider.
+//! Tests of `oidc`. `tests/node` has those with a real provider.
 
 mod logins;
 mod provider;

@@ -18,6 +18,7 @@ const MAX_DEPTH: usize = 12;
 /// Headers that differ between any two responses, or that only describe how the body was sent.
 const VOLATILE: &[&str] = &[
     "age",
+    "cache-status",
     "cf-ray",
     "connection",
     "content-encoding",

@@ -12,7 +12,7 @@ import { chromium } from "playwright-core";
 
 const binary = process.env.DGATE_BIN ?? join(import.meta.dirname, "../../target/debug/dgate");
 
-async function listen(handler) {
+export async function listen(handler) {
   const server = createServer(handler).listen(0, "127.0.0.1");
   await once(server, "listening");
   const close = () => server.close().closeAllConnections();
@@ -59,6 +59,7 @@ export async function provider(site, secret) {
 export async function gateway(...args) {
   const cwd = mkdtempSync(join(tmpdir(), "dgate-"));
   const env = { DGATE_ADMIN__LISTEN: "127.0.0.1:0", DGATE_LOG__FORMAT: "json" };
+  if (args.length === 0) env.DGATE_PROXY__LISTEN = "127.0.0.1:0";
   const child = spawn(binary, ["serve", ...args], { cwd, env, stdio: ["ignore", "ignore", "pipe"] });
   const log = [];
   const address = (message) => JSON.parse(log.find((line) => line.includes(message))).address;

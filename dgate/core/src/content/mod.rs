@@ -1,0 +1,32 @@
+//! What the headers of a message say about its body, for plugins that read, change or store bodies.
+
+mod changed;
+mod encodings;
+mod media;
+
+pub(crate) use changed::remove_digests;
+pub use changed::{about_another_body, restore_if_match};
+pub use encodings::Encodings;
+pub use media::{MediaTypes, is_stream};
+
+use http::HeaderMap;
+use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};
+
+/// The items of a header that is a list, from all its lines, without spaces around them. A quoted comma separates too.
+pub fn list_items(headers: &HeaderMap, name: impl AsHeaderName) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter();
+    let items = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    items
+        .map(<[u8]>::trim_ascii)
+        .filter(|item| !item.is_empty())
+}
+
+/// Whether the body has a `Content-Encoding`.
+pub fn is_encoded(headers: &HeaderMap) -> bool {
+    list_items(headers, CONTENT_ENCODING).any(|name| !name.eq_ignore_ascii_case(b"identity"))
+}
+
+/// The number in `Content-Length`.
+pub fn declared_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}

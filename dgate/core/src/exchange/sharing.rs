@@ -1,0 +1,54 @@
+//! What a cache must know about an exchange before it shares the response with other clients.
+
+use super::{Connection, Exchange};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+#[derive(Clone)]
+struct Personal;
+
+/// The service that replaces the one of the route.
+#[derive(Clone)]
+pub(crate) struct Chosen(pub(crate) Arc<str>);
+
+impl Exchange {
+    /// Whether the gateway knows who sends the request, even if its headers no longer show it: by a consumer, a client
+    /// certificate, a login of its connection, or [`Self::set_personal`].
+    pub fn is_personal(&self) -> bool {
+        let client = self.client();
+        self.is_authenticated()
+            || client.tls.as_ref().is_some_and(|tls| tls.cert.is_some())
+            || client.connection.as_ref().is_some_and(Connection::owns)
+            || self.vars().get::<Personal>().is_some()
+    }
+
+    /// Records that the response may be for one person only. Call it if a plugin authenticates without a consumer.
+    pub fn set_personal(&self) {
+        self.vars().insert(Personal);
+    }
+
+    /// The id of the rollout whose candidate serves this exchange.
+    pub fn candidate_id(&self) -> Option<u64> {
+        Some(self.observer()?.candidate()?.0)
+    }
+
+    /// The service that a plugin has [chosen](crate::plugin::ServiceRef::choose) instead of the one of the route.
+    pub fn chosen_service(&self) -> Option<Arc<str>> {
+        Some(self.vars().get::<Chosen>()?.0.clone())
+    }
+
+    /// Records that further requests to the upstream run in the background. The client gets no interim responses of theirs.
+    pub fn detach_client(&self) {
+        self.0.detached.store(true, Relaxed);
+    }
+
+    /// The connection of a client that waits for the upstream.
+    #[inline]
+    pub(crate) fn waiting_client(&self) -> Option<&Connection> {
+        self.0
+            .client
+            .connection
+            .as_ref()
+            .filter(|_| !self.0.detached.load(Relaxed))
+    }
+}

@@ -1,0 +1,428 @@
+//! Conditions on headers and query parameters, and the error type of all patterns.
+//!
+//! A condition is an exact value or `/regex/`. The regex is the text between the first and the last slash, and is not
+//! anchored:
+//!
+//! | text | matches |
+//! | --- | --- |
+//! | `blue` | only `blue` |
+//! | `/^v[12]$/` | `v1`, `v2` |
+//! | `/beta/` | all values that contain `beta` |
+//! | `//` | all values, if the header or parameter exists |
+//!
+//! An exact value that starts and ends with a slash must be written as a regex: `/^\/x\/$/`.
+
+use std::borrow::Cow;
+
+use http::{HeaderMap, HeaderName, header};
+use regex::{Regex, RegexBuilder};
+
+/// Maximum size of a compiled regex in bytes. It allows lists of names and classes such as `\w`, and rejects
+/// repetitions such as `(\w{100}){100}`, which would fill the memory.
+#[doc(hidden)]
+pub const REGEX_SIZE: usize = 1 << 20;
+
+/// An error in a pattern with its position.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("column {column}: {problem}")]
+pub struct PatternError {
+    column: usize,
+    problem: Cow<'static, str>,
+}
+
+impl PatternError {
+    #[doc(hidden)]
+    pub fn new(column: usize, problem: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            column,
+            problem: problem.into(),
+        }
+    }
+
+    /// The position in characters, starting at 1.
+    pub fn column(&self) -> usize {
+        self.column
+    }
+
+    /// The error without the position.
+    pub fn problem(&self) -> &str {
+        &self.problem
+    }
+}
+
+/// A condition on a value. Two conditions are equal if their texts are.
+#[derive(Debug, Clone)]
+pub enum Matcher {
+    /// Matches only this value.
+    Exact(String),
+    /// Matches all values in which the regex is found.
+    Regex(Regex),
+}
+
+impl Matcher {
+    /// Parses `value` or `/regex/`.
+    ///
+    /// # Errors
+    /// The regex is invalid, or larger than 1 MiB when compiled.
+    pub fn parse(text: &str) -> Result<Self, PatternError> {
+        match regex_text(text) {
+            Some(regex) => compile(regex, false).map(Self::Regex),
+            None => Ok(Self::Exact(text.to_owned())),
+        }
+    }
+
+    /// Whether a value meets the condition.
+    pub fn matches(&self, value: &str) -> bool {
+        match self {
+            Self::Exact(exact) => exact == value,
+            Self::Regex(regex) => regex.is_match(value),
+        }
+    }
+
+    fn matches_bytes(&self, value: &[u8]) -> bool {
+        match self {
+            Self::Exact(exact) => exact.as_bytes() == value,
+            Self::Regex(regex) => std::str::from_utf8(value).is_ok_and(|text| regex.is_match(text)),
+        }
+    }
+
+    fn source(&self) -> (bool, &str) {
+        match self {
+            Self::Exact(exact) => (false, exact),
+            Self::Regex(regex) => (true, regex.as_str()),
+        }
+    }
+}
+
+impl PartialEq for Matcher {
+    fn eq(&self, other: &Self) -> bool {
+        self.source() == other.source()
+    }
+}
+
+impl Eq for Matcher {}
+
+/// The conditions of a route on headers and query parameters. All of them must be met.
+#[derive(Debug, Clone, Default)]
+pub struct Matchers {
+    /// By header name. If a header is repeated, one of its values must match.
+    pub headers: Vec<(HeaderName, Matcher)>,
+    /// By parameter name, decoded and case-sensitive. If a parameter is repeated, one of its values must match.
+    pub query: Vec<(String, Matcher)>,
+}
+
+impl Matchers {
+    /// Parses the fields `headers` and `query` of a route.
+    ///
+    /// # Errors
+    /// All invalid entries.
+    pub fn parse(
+        headers: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+        query: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    ) -> Result<Self, Vec<MatcherError>> {
+        let mut matchers = Self::default();
+        let mut errors = Vec::new();
+        for (name, text) in headers {
+            let name = name.as_ref();
+            let problem = match (name.parse::<HeaderName>(), Matcher::parse(text.as_ref())) {
+                (Err(_), _) => "not a header name".to_owned(),
+                (_, Err(error)) => error.to_string(),
+                // YAML and JSON distinguish `X-A` and `x-a`, but HTTP does not.
+                (Ok(known), Ok(_)) if matchers.headers.iter().any(|(other, _)| *other == known) => {
+                    "given twice; header names are case-insensitive".to_owned()
+                }
+                (Ok(known), Ok(matcher)) => {
+                    matchers.headers.push((known, matcher));
+                    continue;
+                }
+            };
+            errors.push(MatcherError {
+                field: "headers",
+                name: name.to_owned(),
+                problem,
+            });
+        }
+        for (name, text) in query {
+            let name = name.as_ref().to_owned();
+            match Matcher::parse(text.as_ref()) {
+                Ok(matcher) => matchers.query.push((name, matcher)),
+                Err(error) => errors.push(MatcherError {
+                    field: "query",
+                    name,
+                    problem: error.to_string(),
+                }),
+            }
+        }
+        if errors.is_empty() {
+            Ok(matchers)
+        } else {
+            Err(errors)
+        }
+    }
+
+    /// Number of conditions. For equal paths, the route with more conditions has precedence.
+    pub fn count(&self) -> usize {
+        self.headers.len() + self.query.len()
+    }
+
+    /// Whether a request meets all conditions. `query` is the raw query string without `?`.
+    pub fn matches(&self, headers: &HeaderMap, query: Option<&str>) -> bool {
+        let holds = |(name, matcher): &(HeaderName, Matcher)| has(headers, name, matcher);
+        self.headers.iter().all(holds) && self.matches_query(query)
+    }
+
+    /// Whether the request after a CORS preflight may meet the conditions. A preflight contains only the names of most
+    /// headers, and not even the names of some. Unless the result must be `certain`, conditions on the latter count as
+    /// met.
+    #[doc(hidden)]
+    pub fn may_match(&self, preflight: &HeaderMap, query: Option<&str>, certain: bool) -> bool {
+        const UNNAMED: [HeaderName; 3] =
+            [header::COOKIE, header::AUTHORIZATION, header::CONTENT_TYPE];
+        let named = |name: &HeaderName| {
+            let lists = preflight.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS);
+            let mut names = lists
+                .iter()
+                .flat_map(|l| l.as_bytes().split(|b| *b == b','));
+            names.any(|n| {
+                n.trim_ascii()
+                    .eq_ignore_ascii_case(name.as_str().as_bytes())
+            })
+        };
+        let may_hold = |(name, matcher): &(HeaderName, Matcher)| {
+            has(preflight, name, matcher) || named(name) || (!certain && UNNAMED.contains(name))
+        };
+        self.headers.iter().all(may_hold) && self.matches_query(query)
+    }
+
+    fn matches_query(&self, query: Option<&str>) -> bool {
+        self.query.iter().all(|(name, matcher)| {
+            pairs(query.unwrap_or_default()).any(|(key, value)| {
+                decode_query(key) == name.as_str() && matcher.matches(&decode_query(value))
+            })
+        })
+    }
+
+    /// A value that is equal for two sets with the same conditions, in any order.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Vec<(bool, String, bool, String)> {
+        let entry = |is_query, name: &str, matcher: &Matcher| {
+            let (is_regex, source) = matcher.source();
+            (is_query, name.to_owned(), is_regex, source.to_owned())
+        };
+        let headers = self
+            .headers
+            .iter()
+            .map(|(name, matcher)| entry(false, name.as_str(), matcher));
+        let query = self
+            .query
+            .iter()
+            .map(|(name, matcher)| entry(true, name, matcher));
+        let mut all: Vec<_> = headers.chain(query).collect();
+        all.sort();
+        all
+    }
+}
+
+impl PartialEq for Matchers {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for Matchers {}
+
+/// An invalid condition.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}.{name}: {problem}")]
+pub struct MatcherError {
+    /// The field of the route: `headers` or `query`.
+    pub field: &'static str,
+    /// The header or parameter name as written.
+    pub name: String,
+    /// The error.
+    pub problem: String,
+}
+
+/// The text between the slashes of `/regex/`.
+#[doc(hidden)]
+pub fn regex_text(text: &str) -> Option<&str> {
+    text.strip_prefix('/')?.strip_suffix('/')
+}
+
+/// Compiles the result of [`regex_text`]. Columns in errors include the first slash.
+#[doc(hidden)]
+pub fn compile(text: &str, ignore_case: bool) -> Result<Regex, PatternError> {
+    RegexBuilder::new(text)
+        .case_insensitive(ignore_case)
+        .size_limit(REGEX_SIZE)
+        .dfa_size_limit(REGEX_SIZE)
+        .build()
+        .map_err(regex_error)
+}
+
+/// The error of a regex whose text begins at column 2.
+#[doc(hidden)]
+pub fn regex_error(error: regex::Error) -> PatternError {
+    match error {
+        regex::Error::CompiledTooBig(_) => {
+            PatternError::new(1, "regex is larger than 1 MiB when compiled")
+        }
+        error => {
+            // The error text of `regex` contains the pattern, indented by four characters, a caret below the error,
+            // and the cause in the last line.
+            let drawn = error.to_string();
+            let caret = drawn
+                .lines()
+                .rfind(|line| line.trim_start().starts_with('^'));
+            let column = caret
+                .and_then(|line| line.find('^'))
+                .map_or(1, |at| at.max(4) - 2);
+            let cause = drawn.lines().last().unwrap_or_default();
+            let cause = cause.strip_prefix("error: ").unwrap_or(cause);
+            PatternError::new(column, format!("regex: {cause}"))
+        }
+    }
+}
+
+/// Decodes a name or value of a query string. `+` becomes a space.
+pub fn decode_query(text: &str) -> Cow<'_, str> {
+    if !text.contains(['%', '+']) {
+        return Cow::Borrowed(text);
+    }
+    let spaced = text.replace('+', " ");
+    Cow::Owned(
+        percent_encoding::percent_decode_str(&spaced)
+            .decode_utf8_lossy()
+            .into_owned(),
+    )
+}
+
+fn has(headers: &HeaderMap, name: &HeaderName, matcher: &Matcher) -> bool {
+    let mut values = headers.get_all(name).iter();
+    values.any(|value| matcher.matches_bytes(value.as_bytes()))
+}
+
+fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    const NONE: [(&str, &str); 0] = [];
+
+    fn headers(list: &[(&'static str, &'static str)]) -> HeaderMap {
+        let mut map = HeaderMap::new();
+        for (name, value) in list {
+            map.append(
+                name.parse::<HeaderName>().unwrap(),
+                HeaderValue::from_static(value),
+            );
+        }
+        map
+    }
+
+    #[test]
+    fn header_conditions_support_exact_values_and_regexes() {
+        let exact = Matchers::parse([("X-Tenant", "blue")], NONE).unwrap();
+        let regex = Matchers::parse([("x-version", "/^v[12]$/")], NONE).unwrap();
+        for (list, expected) in [
+            (&[("x-tenant", "blue")][..], true),
+            (&[("x-tenant", "green")], false),
+            (&[("x-tenant", "green"), ("x-tenant", "blue")], true),
+            (&[], false),
+        ] {
+            assert_eq!(exact.matches(&headers(list), None), expected, "{list:?}");
+        }
+        for (value, expected) in [("v1", true), ("v2", true), ("v3", false), ("xv1", false)] {
+            assert_eq!(
+                regex.matches(&headers(&[("x-version", value)]), None),
+                expected,
+                "{value}"
+            );
+        }
+    }
+
+    #[test]
+    fn query_conditions_use_decoded_names_and_values() {
+        let exact = Matchers::parse(NONE, [("mode", "full view")]).unwrap();
+        let regex = Matchers::parse(NONE, [("n", "/^[0-9]+$/")]).unwrap();
+        for (query, expected) in [
+            (Some("mode=full%20view"), true),
+            (Some("a=1&mode=full+view"), true),
+            (Some("mode=half&mode=full%20view"), true),
+            (Some("m%6Fde=full%20view"), true),
+            (Some("mode=half"), false),
+            (Some("MODE=full%20view"), false),
+            (Some("mode"), false),
+            (Some(""), false),
+            (None, false),
+        ] {
+            assert_eq!(
+                exact.matches(&HeaderMap::new(), query),
+                expected,
+                "{query:?}"
+            );
+        }
+        assert!(regex.matches(&HeaderMap::new(), Some("n=12")));
+        assert!(!regex.matches(&HeaderMap::new(), Some("n=1x")));
+        let present = Matchers::parse(NONE, [("flag", "//")]).unwrap();
+        assert!(present.matches(&HeaderMap::new(), Some("flag")));
+        assert!(!present.matches(&HeaderMap::new(), Some("flags")));
+    }
+
+    #[test]
+    fn all_conditions_must_be_met() {
+        let both = Matchers::parse([("x-a", "1"), ("x-b", "2")], [("c", "3")]).unwrap();
+        assert_eq!(both.count(), 3);
+        assert!(both.matches(&headers(&[("x-a", "1"), ("x-b", "2")]), Some("c=3")));
+        assert!(!both.matches(&headers(&[("x-a", "1")]), Some("c=3")));
+        assert!(!both.matches(&headers(&[("x-a", "1"), ("x-b", "2")]), None));
+    }
+
+    #[test]
+    fn equality_ignores_the_order() {
+        let one = Matchers::parse([("X-A", "1"), ("x-b", "/2/")], [("c", "3")]).unwrap();
+        assert_eq!(
+            one,
+            Matchers::parse([("x-b", "/2/"), ("x-a", "1")], [("c", "3")]).unwrap()
+        );
+        assert_ne!(
+            one,
+            Matchers::parse([("x-b", "2"), ("x-a", "1")], [("c", "3")]).unwrap()
+        );
+        assert_ne!(
+            one,
+            Matchers::parse([("x-b", "/2/"), ("x-a", "1")], [("C", "3")]).unwrap()
+        );
+    }
+
+    #[test]
+    fn reports_all_invalid_entries() {
+        let errors = Matchers::parse(
+            [("x a", "1"), ("x-b", "/(/"), ("X-C", "1"), ("x-c", "2")],
+            [("q", "/\\w{1000}{1000}/")],
+        )
+        .unwrap_err();
+        let told: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            told,
+            [
+                "headers.x a: not a header name",
+                "headers.x-b: column 2: regex: unclosed group",
+                "headers.x-c: given twice; header names are case-insensitive",
+                "query.q: column 1: regex is larger than 1 MiB when compiled",
+            ]
+        );
+        assert_eq!(Matcher::parse("/ab[/").unwrap_err().column(), 4);
+        assert_eq!(
+            Matcher::parse("/ab").unwrap(),
+            Matcher::Exact("/ab".to_owned())
+        );
+        assert_eq!(Matcher::parse("/").unwrap(), Matcher::Exact("/".to_owned()));
+    }
+}

@@ -1,0 +1,198 @@
+//! Copies that run beside their original, and whose responses are discarded.
+
+use super::outcome::guarded;
+use super::{KEPT_BYTES, can_be_copied, head_of};
+use crate::body::{Body, Request, observe};
+use crate::content::declared_length;
+use crate::error::{Error, ErrorKind};
+use crate::exchange::Exchange;
+use crate::pipeline::Pipeline;
+use http::{HeaderValue, header};
+use http_body::Body as _;
+use http_body_util::BodyExt;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Maximum number of copies in flight. Each may have a connection.
+const IN_FLIGHT: usize = 256;
+/// The time for a copy, with its response.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Sends copies of requests. The original never waits for its copy.
+///
+/// A copy has its own [`Exchange`], for which [`Exchange::is_shadow`] is true.
+#[derive(Clone)]
+pub struct RequestCopies(Arc<Shared>);
+
+struct Shared {
+    mark: HeaderValue,
+    max_body: u64,
+    places: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    report: Box<dyn Fn(&'static str) + Send + Sync>,
+}
+
+/// A copy that waits for its body, or runs. Dropping it reports its result.
+struct Copy {
+    shared: Arc<Shared>,
+    body: Vec<u8>,
+    bytes: Option<OwnedSemaphorePermit>,
+    result: &'static str,
+}
+
+impl Drop for Copy {
+    fn drop(&mut self) {
+        (self.shared.report)(self.result);
+    }
+}
+
+impl RequestCopies {
+    /// What can become of a copy: it got a response below 500, or it has failed, or it was not sent for one of the other
+    /// reasons.
+    pub const RESULTS: [&str; 6] = [
+        "sent",
+        "failed",
+        "too_large",
+        "incomplete",
+        "stream",
+        "busy",
+    ];
+
+    /// Copies with this value of `X-DGate-Shadow`, and with bodies up to `max_body` bytes. `report` gets one of
+    /// [`Self::RESULTS`] for each.
+    pub fn new(
+        mark: HeaderValue,
+        max_body: u64,
+        report: impl Fn(&'static str) + Send + Sync + 'static,
+    ) -> Self {
+        let bytes = usize::try_from(max_body)
+            .unwrap_or(usize::MAX)
+            .clamp(KEPT_BYTES, Semaphore::MAX_PERMITS);
+        Self(Arc::new(Shared {
+            mark,
+            max_body,
+            places: Arc::new(Semaphore::new(IN_FLIGHT)),
+            bytes: Arc::new(Semaphore::new(bytes)),
+            report: Box::new(report),
+        }))
+    }
+
+    /// Copies a request without its body, at once.
+    pub fn send_head(&self, ctx: &Exchange, req: &Request, service: Pipeline) {
+        let mut head = head_of(req);
+        for name in [
+            header::CONTENT_LENGTH,
+            header::TRANSFER_ENCODING,
+            header::CONTENT_ENCODING,
+        ] {
+            head.headers_mut().remove(name);
+        }
+        self.send(ctx, &mut head, service);
+    }
+
+    /// Copies a request to a service. The copy starts when the original's body has been read to its end.
+    pub fn send(&self, ctx: &Exchange, req: &mut Request, service: Pipeline) {
+        let declared = declared_length(req.headers());
+        if !can_be_copied(ctx, req) {
+            return (self.0.report)("stream");
+        }
+        if declared.unwrap_or(req.body().size_hint().lower()) > self.0.max_body {
+            return (self.0.report)("too_large");
+        }
+        let copy = Copy {
+            shared: self.0.clone(),
+            body: Vec::new(),
+            bytes: None,
+            result: "incomplete",
+        };
+        let (ctx, head) = (ctx.bare_copy(self.0.mark.clone()), head_of(req));
+        if req.body().is_end_stream() {
+            return copy.start(ctx, head, service);
+        }
+        let mut waiting = Some((copy, ctx, head, service));
+        observe(req.body_mut(), move |polled, rest| {
+            let (Poll::Ready(frame), Some((copy, ..))) = (polled, &mut waiting) else {
+                return;
+            };
+            let is_kept = match frame {
+                Some(Ok(frame)) => frame.data_ref().is_none_or(|data| copy.keep(data)),
+                Some(Err(_)) => false,
+                None => true,
+            };
+            // Readers do not poll for the end after the last declared byte.
+            let has_ended =
+                frame.is_none() || rest.is_end_stream() || declared == Some(copy.body.len() as u64);
+            if let Some((copy, ctx, head, service)) = waiting
+                .take_if(|_| has_ended || !is_kept)
+                .filter(|_| is_kept)
+            {
+                copy.start(ctx, head, service);
+            }
+        });
+    }
+}
+
+impl Copy {
+    /// Returns false if there is no room.
+    fn keep(&mut self, data: &[u8]) -> bool {
+        if (self.body.len() + data.len()) as u64 > self.shared.max_body {
+            self.result = "too_large";
+            return false;
+        }
+        let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
+        match (
+            self.shared.bytes.clone().try_acquire_many_owned(count),
+            &mut self.bytes,
+        ) {
+            (Ok(more), Some(bytes)) => bytes.merge(more),
+            (Ok(first), none) => *none = Some(first),
+            (Err(_), _) => {
+                self.result = "busy";
+                return false;
+            }
+        }
+        self.body.extend_from_slice(data);
+        true
+    }
+
+    fn start(mut self, mut ctx: Exchange, mut req: Request, service: Pipeline) {
+        self.result = "busy";
+        let place = self.shared.places.clone().try_acquire_owned();
+        let (Ok(place), Ok(runtime)) = (place, tokio::runtime::Handle::try_current()) else {
+            return;
+        };
+        ctx.start_copy();
+        ctx.mark_shadow(req.headers_mut());
+        *req.body_mut() = Body::from(std::mem::take(&mut self.body));
+        self.result = "failed";
+        runtime.spawn(async move {
+            let (mut copy, _place) = (self, place);
+            let work = guarded(async {
+                let response = service
+                    .answer_in(ctx.clone(), req)
+                    .await
+                    .map_err(Error::classify)?;
+                let (head, mut body) = response.into_parts();
+                // A connection is used again only after its response has been read.
+                while let Some(frame) = body.frame().await {
+                    frame.map_err(|error| Error::classify(error.into()))?;
+                }
+                Ok(head.status)
+            });
+            let result = tokio::time::timeout(TIMEOUT, work).await;
+            match result.unwrap_or_else(|_| Err(ErrorKind::UpstreamTimeout.into())) {
+                Ok(status) if !status.is_server_error() => copy.result = "sent",
+                Ok(status) => tracing::debug!(exchange.id = ctx.id(), %status, "a copy has failed"),
+                Err(error) => tracing::debug!(exchange.id = ctx.id(), %error, "a copy has failed"),
+            }
+        });
+    }
+}
+
+impl std::fmt::Debug for RequestCopies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("RequestCopies").field(&self.0.mark).finish()
+    }
+}

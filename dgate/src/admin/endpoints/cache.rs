@@ -1,0 +1,40 @@
+//! `/api/v1/cache`: checks the names of a purge, and passes it to the plugin `cache`.
+
+use super::plugins;
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::PurgeQuery;
+use crate::admin::problem::Refusal;
+use crate::control::Rejection;
+use crate::resource::{Key, Kind};
+use http::{Method, Request, Uri};
+
+pub(super) async fn of_namespace(call: Call<PurgeQuery>) -> Answer {
+    let key = Key::namespace(call.parameter("namespace"));
+    purge(call, key).await
+}
+
+pub(super) async fn of_route(call: Call<PurgeQuery>) -> Answer {
+    let key = Key::new(
+        Kind::Route,
+        call.parameter("namespace"),
+        call.parameter("name"),
+    );
+    purge(call, key).await
+}
+
+async fn purge(call: Call<PurgeQuery>, key: Key) -> Answer {
+    let control = call.shared.gateway.control();
+    if control.state().get(&key).is_none() {
+        return Err(Rejection::NotFound(key).into());
+    }
+    let handler = control.snapshot().load().admin_handler("cache");
+    let handler = handler.ok_or_else(|| Refusal::not_found("no route has the plugin `cache`"))?;
+    let (namespace, route) = (
+        call.parameter("namespace"),
+        (key.kind == Kind::Route).then_some(&key.name),
+    );
+    let purge = serde_json::json!({"namespace": namespace, "route": route, "path": call.query.path, "tag": call.query.tag});
+    let mut req = Request::new(purge.to_string().into());
+    (*req.method_mut(), *req.uri_mut()) = (Method::POST, Uri::from_static("/purge"));
+    plugins::run("cache", handler, req).await
+}

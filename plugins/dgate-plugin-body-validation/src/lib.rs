@@ -1,0 +1,183 @@
+//! `body-validation`: rejects request bodies that do not match a JSON Schema.
+//!
+//! ```
+//! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_plugin_body_validation::BodyValidation;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let config = serde_json::from_str(r#"{"body_schema": {"required": ["name"]}}"#)?;
+//! let setup = Setup::default();
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(ModuleLayer::plugin(BodyValidation::new(config, &setup)?));
+//! let mut req = Request::new(Body::from("{}"));
+//! req.headers_mut().insert("content-type", "application/json".parse()?);
+//! assert_eq!(dgate_core::Error::classify(stack.answer(req).await.unwrap_err()).status(), 422);
+//! # Ok(()) }
+//! ```
+
+mod check;
+
+use bytes::Bytes;
+use dgate_core::body::patient;
+use dgate_core::content::{MediaTypes, is_encoded, list_items};
+use dgate_core::{
+    Body, BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup,
+    json_schema, plugin,
+};
+use http::{HeaderMap, HeaderValue, Method, header};
+use http_body::Body as _;
+use http_body_util::{BodyExt, Limited};
+use jsonschema::Validator;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Deserialize;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Larger bodies are checked on another thread.
+const SMALL: usize = 16 * 1024;
+/// The number of large bodies that are checked at once. Parsed JSON takes many times the memory of its text.
+const AT_ONCE: usize = 4;
+
+/// Rejects request bodies that do not match a JSON Schema.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BodyValidationConfig {
+    /// The JSON Schema, in draft 2020-12 unless its `$schema` names another one.
+    #[schemars(schema_with = "map")]
+    pub body_schema: serde_json::Value,
+    /// The accepted media types. A body of any of them is read as JSON.
+    #[serde(default = "content_types")]
+    #[schemars(length(min = 1))]
+    pub content_types: Vec<String>,
+}
+
+fn map(_: &mut SchemaGenerator) -> Schema {
+    schemars::json_schema!({"type": "object"})
+}
+
+fn content_types() -> Vec<String> {
+    ["application/json", "application/*+json"]
+        .map(Into::into)
+        .into()
+}
+
+/// The plugin `body-validation`.
+#[derive(Clone, Debug)]
+pub struct BodyValidation {
+    /// With its source.
+    schema: Arc<(Validator, serde_json::Value)>,
+    types: MediaTypes,
+    /// The types for messages.
+    accepted: String,
+    threads: Arc<Semaphore>,
+}
+
+#[plugin]
+impl Plugin for BodyValidation {
+    const NAME: &'static str = "body-validation";
+    type Config = BodyValidationConfig;
+
+    fn new(config: BodyValidationConfig, setup: &Setup) -> Result<Self, BoxError> {
+        let schema = json_schema::compile(&config.body_schema, true).map_err(|error| {
+            FieldError::new("/body_schema", format!("not a valid JSON Schema: {error}"))
+        })?;
+        Ok(Self {
+            schema: Arc::new((schema, config.body_schema)),
+            types: MediaTypes::parse(&config.content_types)
+                .map_err(|(at, detail)| FieldError::new(format!("/content_types/{at}"), detail))?,
+            accepted: config.content_types.join(", "),
+            threads: setup.shared(|| Ok(Semaphore::new(AT_ONCE)))?,
+        })
+    }
+
+    async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
+        let needs_body = [Method::POST, Method::PUT, Method::PATCH].contains(req.method());
+        if !needs_body && req.body().is_end_stream() {
+            return Ok(req);
+        }
+        let (mut head, body) = req.into_parts();
+        // A declared body of a wrong type is not read.
+        if body.size_hint().lower() > 0 {
+            self.check_type(&head.headers)?;
+        }
+        let bytes = read(ctx, body).await?;
+        if bytes.is_empty() && needs_body {
+            return Err(Error::new(ErrorKind::InvalidBody)
+                .with_detail("the request has no body")
+                .into());
+        }
+        if !bytes.is_empty() {
+            self.check_type(&head.headers)?;
+            self.check(bytes.clone()).await?;
+            head.headers
+                .insert(header::CONTENT_LENGTH, bytes.len().into());
+        }
+        head.headers.remove(header::TRANSFER_ENCODING);
+        Ok(Request::from_parts(head, Body::from(bytes)))
+    }
+}
+
+impl BodyValidation {
+    /// The upstream must read the bytes in the way in which they are checked.
+    fn check_type(&self, headers: &HeaderMap) -> Result<(), Error> {
+        let refused =
+            |detail: String| Error::new(ErrorKind::UnsupportedMediaType).with_detail(detail);
+        if is_encoded(headers) {
+            let error = refused("send the body without Content-Encoding".to_owned());
+            return Err(error.with_header(
+                header::ACCEPT_ENCODING,
+                HeaderValue::from_static("identity"),
+            ));
+        }
+        let is_other_charset = |parameter: &str| {
+            let (name, value) = parameter.split_once('=').unwrap_or_default();
+            let is = |known: &&str| value.trim().trim_matches('"').eq_ignore_ascii_case(known);
+            name.trim().eq_ignore_ascii_case("charset")
+                && !["utf-8", "utf8", "us-ascii"].iter().any(is)
+        };
+        let only = headers
+            .get(header::CONTENT_TYPE)
+            .filter(|_| list_items(headers, header::CONTENT_TYPE).count() == 1);
+        match only
+            .filter(|value| self.types.contains(value))
+            .and_then(|value| value.to_str().ok())
+        {
+            Some(text) if text.split(';').any(is_other_charset) => {
+                Err(refused("send the body in UTF-8".to_owned()))
+            }
+            Some(_) => Ok(()),
+            None => Err(refused(format!(
+                "Content-Type must be one of: {}",
+                self.accepted
+            ))),
+        }
+    }
+
+    async fn check(&self, body: Bytes) -> Result<(), Error> {
+        if body.len() <= SMALL {
+            return check::check(&self.schema, &body, true);
+        }
+        let (turn, schema) = (
+            self.threads.clone().acquire_owned().await,
+            self.schema.clone(),
+        );
+        let checked = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            check::check(&schema, &body, false)
+        });
+        checked
+            .await
+            .map_err(|error| Error::new(ErrorKind::Internal).with_cause(error))?
+    }
+}
+
+async fn read(ctx: &Exchange, body: Body) -> Result<Bytes, Error> {
+    let limit = ctx.max_buffered_body();
+    if body.size_hint().lower() > limit {
+        return Err(ErrorKind::BodyTooLarge.into());
+    }
+    let body = patient(body, ctx.route().and_then(|route| route.body_timeout));
+    let whole = Limited::new(body, usize::try_from(limit).unwrap_or(usize::MAX))
+        .collect()
+        .await;
+    Ok(whole.map_err(Error::classify)?.to_bytes())
+}

@@ -1,0 +1,73 @@
+//! The URLs that unsafe requests have just changed. A response that was on its way then is outdated.
+
+use crate::vary::Key;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+
+const STRIPES: usize = 64;
+/// The URLs that a stripe remembers. After more, all responses that were on their way in that stripe count as outdated.
+const REMEMBERED: usize = 32;
+
+pub(crate) struct Changes([Mutex<Stripe>; STRIPES]);
+
+#[derive(Default)]
+struct Stripe {
+    count: u64,
+    /// The number of the last change that is forgotten.
+    forgotten: u64,
+    /// Each URL with the number of its last change, oldest first.
+    recent: VecDeque<(Key, u64)>,
+}
+
+impl Changes {
+    pub(crate) fn new() -> Self {
+        Self(std::array::from_fn(|_| Mutex::default()))
+    }
+
+    fn stripe(&self, url: Key) -> &Mutex<Stripe> {
+        &self.0[(url >> 64) as usize % STRIPES]
+    }
+
+    /// The present moment, for [`Self::has_changed`].
+    pub(crate) fn now(&self, url: Key) -> u64 {
+        self.stripe(url).lock().count
+    }
+
+    pub(crate) fn add(&self, url: Key) {
+        let stripe = &mut *self.stripe(url).lock();
+        stripe.count += 1;
+        stripe.recent.retain(|(known, _)| *known != url);
+        if stripe.recent.len() == REMEMBERED {
+            stripe.forgotten = stripe
+                .recent
+                .pop_front()
+                .map_or(stripe.count, |(_, number)| number);
+        }
+        stripe.recent.push_back((url, stripe.count));
+    }
+
+    pub(crate) fn has_changed(&self, url: Key, since: u64) -> bool {
+        let stripe = self.stripe(url).lock();
+        stripe.forgotten > since
+            || stripe
+                .recent
+                .iter()
+                .any(|(known, number)| *known == url && *number > since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_change_outdates_a_response_until_too_many_are_forgotten() {
+        let changes = Changes::new();
+        let before = changes.now(1);
+        (0..1000).for_each(|_| changes.add(2));
+        assert!(!changes.has_changed(1, before) && changes.has_changed(2, before));
+        assert!(!changes.has_changed(2, changes.now(2)));
+        (3..100).for_each(|url| changes.add(url));
+        assert!(changes.has_changed(2, before));
+    }
+}

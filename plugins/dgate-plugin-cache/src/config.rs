@@ -1,0 +1,64 @@
+//! The configuration of the plugin.
+
+use dgate_core::units::{Duration, Limit, Size, Statuses};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// Stores responses and serves them again (RFC 9111).
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CacheConfig {
+    /// The lifetime of responses that name none. It applies to `statuses`, or else to 200, 203, 204, 301 and 308.
+    pub ttl: Limit<Duration>,
+    /// The same for single statuses or ranges, such as `{404: 1m}`.
+    pub ttl_by_status: BTreeMap<String, Duration>,
+    /// The only statuses that are stored, besides those in `ttl_by_status`. Empty for all.
+    pub statuses: Vec<Statuses>,
+    /// Requests that go past the cache.
+    pub bypass: Bypass,
+    /// The methods that get stored responses: `GET`, and `HEAD` if it is listed.
+    pub methods: Vec<String>,
+    /// Request headers by which responses differ, besides those in their `Vary`.
+    pub vary_headers: Vec<String>,
+    /// Larger responses pass without being stored.
+    pub max_body: Size,
+    /// The memory for all responses of this instance, on each node.
+    pub max_size: Size,
+    /// How long a request waits for the response to another client, before it asks the upstream itself.
+    pub max_wait: Duration,
+    /// How long an expired response is served while a new one is fetched, unless the response says so itself.
+    pub stale_while_revalidate: Duration,
+    /// How long an expired response is served if the upstream fails, unless the response says so itself.
+    pub stale_if_error: Duration,
+}
+
+/// Requests that neither get nor leave a stored response.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Bypass {
+    /// Those with one of these cookies. A `*` at the end stands for any rest of the name.
+    pub cookies: Vec<String>,
+    /// Those with one of these headers.
+    pub headers: Vec<String>,
+}
+
+impl Default for CacheConfig {
+    fn default() -> Self {
+        Self {
+            ttl: Limit::None,
+            ttl_by_status: BTreeMap::new(),
+            statuses: Vec::new(),
+            bypass: Bypass::default(),
+            methods: ["GET", "HEAD"].map(Into::into).into(),
+            vary_headers: Vec::new(),
+            max_body: Size::mib(1),
+            max_size: Size::mib(64),
+            max_wait: Duration::from_secs(10),
+            stale_while_revalidate: Duration::from_secs(0),
+            stale_if_error: Duration::from_secs(0),
+        }
+    }
+}

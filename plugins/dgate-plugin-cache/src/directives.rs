@@ -1,0 +1,178 @@
+//! Reads `Cache-Control` (RFC 9111 §5.2), `CDN-Cache-Control` (RFC 9213), `Age` and dates.
+
+use dgate_core::content::list_items;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use std::time::{Duration, SystemTime};
+
+const TARGETED: HeaderName = HeaderName::from_static("cdn-cache-control");
+/// Larger numbers of seconds count as this one (RFC 9111 §1.2.2).
+pub(crate) const LONGEST: Duration = Duration::from_secs(1 << 31);
+
+/// The directives of a request or a response. A list of fields after `private` or `no-cache` counts for the whole response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Directives {
+    pub(crate) max_age: Option<Duration>,
+    pub(crate) s_maxage: Option<Duration>,
+    pub(crate) stale_while_revalidate: Option<Duration>,
+    pub(crate) stale_if_error: Option<Duration>,
+    pub(crate) max_stale: Option<Duration>,
+    pub(crate) min_fresh: Option<Duration>,
+    pub(crate) no_cache: bool,
+    pub(crate) no_store: bool,
+    pub(crate) private: bool,
+    pub(crate) public: bool,
+    pub(crate) must_revalidate: bool,
+    pub(crate) proxy_revalidate: bool,
+    pub(crate) must_understand: bool,
+    pub(crate) only_if_cached: bool,
+}
+
+impl Directives {
+    /// Those in `Cache-Control`.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let mut found = Self::default();
+        for item in headers
+            .get_all(header::CACHE_CONTROL)
+            .iter()
+            .flat_map(|line| items(line.as_bytes()))
+        {
+            let (name, value) = match item.iter().position(|byte| *byte == b'=') {
+                Some(at) => (&item[..at], Some(item[at + 1..].trim_ascii())),
+                None => (item, None),
+            };
+            let number = |text: &[u8]| {
+                seconds(
+                    text.strip_prefix(b"\"")
+                        .and_then(|rest| rest.strip_suffix(b"\""))
+                        .unwrap_or(text),
+                )
+            };
+            // An invalid lifetime makes a response stale (RFC 9111 §4.2.1).
+            found.set(
+                &name.trim_ascii().to_ascii_lowercase(),
+                value.map(|text| number(text).unwrap_or_default()),
+            );
+        }
+        found
+    }
+
+    /// Those in a valid `CDN-Cache-Control`. They replace `Cache-Control` and `Expires`.
+    pub(crate) fn targeted(headers: &HeaderMap) -> Option<Self> {
+        let lines: Vec<_> = headers
+            .get_all(TARGETED)
+            .iter()
+            .map(HeaderValue::as_bytes)
+            .collect();
+        let all: sfv::Dictionary = sfv::Parser::new(&lines.join(&b", "[..])).parse().ok()?;
+        let mut found = Self::default();
+        for (name, entry) in &all {
+            let (name, mut probe) = (name.as_str().as_bytes(), Self::default());
+            let value = match entry {
+                sfv::ListEntry::Item(item) => Some(&item.bare_item),
+                _ => None,
+            };
+            let number = value
+                .and_then(sfv::BareItem::as_integer)
+                .and_then(|number| u64::try_from(i64::from(number)).ok());
+            if number.is_none() && probe.lifetime_named(name).is_some() {
+                return None;
+            }
+            if value.and_then(sfv::BareItem::as_boolean) != Some(false) {
+                found.set(
+                    name,
+                    number.map(|number| Duration::from_secs(number).min(LONGEST)),
+                );
+            }
+        }
+        (!all.is_empty()).then_some(found)
+    }
+
+    fn lifetime_named(&mut self, name: &[u8]) -> Option<&mut Option<Duration>> {
+        Some(match name {
+            b"max-age" => &mut self.max_age,
+            b"s-maxage" => &mut self.s_maxage,
+            b"stale-while-revalidate" => &mut self.stale_while_revalidate,
+            b"stale-if-error" => &mut self.stale_if_error,
+            b"min-fresh" => &mut self.min_fresh,
+            _ => return None,
+        })
+    }
+
+    /// Of repeated values, the first one counts.
+    fn set(&mut self, name: &[u8], value: Option<Duration>) {
+        if let Some(lifetime) = self.lifetime_named(name) {
+            lifetime.get_or_insert(value.unwrap_or_default());
+        }
+        match name {
+            b"max-stale" => self.max_stale = value.or(Some(LONGEST)),
+            b"no-cache" => self.no_cache = true,
+            b"no-store" => self.no_store = true,
+            b"private" => self.private = true,
+            b"public" => self.public = true,
+            b"must-revalidate" => self.must_revalidate = true,
+            b"proxy-revalidate" => self.proxy_revalidate = true,
+            b"must-understand" => self.must_understand = true,
+            b"only-if-cached" => self.only_if_cached = true,
+            _ => {}
+        }
+    }
+}
+
+/// Splits at commas outside quotes. Some servers write semicolons, and `private` after one must not be lost.
+pub(crate) fn items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let separates = move |byte: &u8| {
+        let was_escaped = std::mem::replace(&mut is_escaped, false);
+        match byte {
+            _ if was_escaped => {}
+            b'\\' => is_escaped = is_quoted,
+            b'"' => is_quoted = !is_quoted,
+            _ => return !is_quoted && matches!(byte, b',' | b';'),
+        }
+        false
+    };
+    line.split(separates).map(<[u8]>::trim_ascii)
+}
+
+/// A number that consists of digits. It stops growing at `u64::MAX`.
+pub(crate) fn number(text: &[u8]) -> Option<u64> {
+    let add = |sum: u64, digit: &u8| {
+        digit.is_ascii_digit().then(|| {
+            sum.saturating_mul(10)
+                .saturating_add(u64::from(digit - b'0'))
+        })
+    };
+    text.iter().try_fold(0, add).filter(|_| !text.is_empty())
+}
+
+fn seconds(text: &[u8]) -> Option<Duration> {
+    Some(Duration::from_secs(number(text)?).min(LONGEST))
+}
+
+/// The first value of `Age` (RFC 9111 §5.1).
+pub(crate) fn age(headers: &HeaderMap) -> Duration {
+    list_items(headers, header::AGE)
+        .next()
+        .and_then(seconds)
+        .unwrap_or_default()
+}
+
+/// The date in a header with one line. Its case does not count (RFC 9111 §4.2).
+pub(crate) fn date(headers: &HeaderMap, name: HeaderName) -> Option<SystemTime> {
+    let mut lines = headers.get_all(name).iter();
+    let text = lines
+        .next()
+        .filter(|_| lines.next().is_none())?
+        .to_str()
+        .ok()?;
+    httpdate::parse_http_date(text).ok().or_else(|| {
+        let mut starts_word = true;
+        let capitalize =
+            |c: char| match std::mem::replace(&mut starts_word, !c.is_ascii_alphabetic()) {
+                true => c.to_ascii_uppercase(),
+                false => c.to_ascii_lowercase(),
+            };
+        let usual: String = text.chars().map(capitalize).collect();
+        httpdate::parse_http_date(&usual.replace("Gmt", "GMT")).ok()
+    })
+}

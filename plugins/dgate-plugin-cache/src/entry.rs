@@ -1,0 +1,174 @@
+//! A stored response.
+
+use crate::policy::Terms;
+use crate::vary::Key;
+use bytes::Bytes;
+use dgate_core::content::Encodings;
+use dgate_core::exchange::RouteInfo;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(crate) struct Entry {
+    /// Where the response is from: the route in its version, the service, and the target that it has got.
+    pub(crate) origin: Key,
+    /// `origin` with the values of `vary`.
+    pub(crate) variant: Key,
+    pub(crate) vary: Box<[HeaderName]>,
+    /// Its address is part of `origin`. This reference keeps another route from getting that address.
+    pub(crate) route: Weak<RouteInfo>,
+    pub(crate) status: StatusCode,
+    pub(crate) head: Head,
+    pub(crate) body: Bytes,
+    pub(crate) encodings: OnceLock<Arc<Encodings>>,
+    pub(crate) terms: Terms,
+    pub(crate) arrived: Instant,
+}
+
+/// The texts of an entry in one allocation. The original values would keep the whole read buffer of their connection.
+pub(crate) struct Head {
+    text: Bytes,
+    /// The ends of the target and of the tags in `text`.
+    ends: [usize; 2],
+    headers: Box<[(HeaderName, HeaderValue)]>,
+}
+
+/// The headers that are about one response, or about one connection (RFC 9111 §3.1).
+fn is_stored(name: &HeaderName) -> bool {
+    !matches!(
+        name.as_str(),
+        "age"
+            | "connection"
+            | "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authentication-info"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "trailer"
+            | "transfer-encoding"
+            | "upgrade"
+            | "x-request-id"
+    )
+}
+
+/// Upstreams and operators write commas, spaces or both.
+pub(crate) fn split_tags(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| *byte == b',' || byte.is_ascii_whitespace())
+        .filter(|tag| !tag.is_empty())
+}
+
+/// Removes the tags from a response, and returns them with a line break after each.
+pub(crate) fn take_tags(headers: &mut HeaderMap) -> Vec<u8> {
+    let mut tags = Vec::new();
+    for name in ["cache-tag", "surrogate-key"] {
+        for tag in headers
+            .get_all(name)
+            .iter()
+            .flat_map(|line| split_tags(line.as_bytes()))
+        {
+            tags.extend_from_slice(tag);
+            tags.push(b'\n');
+        }
+        headers.remove(name);
+    }
+    tags
+}
+
+impl Head {
+    /// `target` can be two targets with a space between them.
+    pub(crate) fn new(target: &str, tags: &[u8], headers: &HeaderMap) -> Self {
+        let stored = || headers.iter().filter(|(name, _)| is_stored(name));
+        let parts: Vec<_> = [target.as_bytes(), tags]
+            .into_iter()
+            .chain(stored().map(|(_, value)| value.as_bytes()))
+            .collect();
+        let (text, ends) = (
+            Bytes::from(parts.concat()),
+            [target.len(), target.len() + tags.len()],
+        );
+        let mut end = ends[1];
+        let mut headers = Vec::with_capacity(parts.len() - 2);
+        headers.extend(stored().filter_map(|(name, value)| {
+            end += value.len();
+            Some((
+                name.clone(),
+                HeaderValue::from_maybe_shared(text.slice(end - value.len()..end)).ok()?,
+            ))
+        }));
+        Self {
+            text,
+            ends,
+            headers: headers.into(),
+        }
+    }
+
+    /// The path and query that the client has asked for, and those that plugins have made of them.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &[u8]> {
+        self.text[..self.ends[0]].split(|byte| *byte == b' ')
+    }
+
+    /// As [`take_tags`] returns them.
+    pub(crate) fn tags(&self) -> &[u8] {
+        &self.text[self.ends[0]..self.ends[1]]
+    }
+
+    pub(crate) fn get(&self, name: &HeaderName) -> Option<&HeaderValue> {
+        Some(&self.headers.iter().find(|(known, _)| known == name)?.1)
+    }
+
+    /// With room for the headers that each response gets on its way out.
+    pub(crate) fn headers(&self) -> HeaderMap {
+        let mut map = HeaderMap::try_with_capacity(self.headers.len() + 5).unwrap_or_default();
+        for (name, value) in &self.headers {
+            map.append(name.clone(), value.clone());
+        }
+        map
+    }
+}
+
+/// The memory that allocators take for a size. They have four classes between two powers of two.
+fn allocated(size: usize) -> u64 {
+    let step = (size.next_power_of_two() / 8).max(16);
+    size.next_multiple_of(step) as u64
+}
+
+impl Entry {
+    pub(crate) fn age(&self, now: Instant) -> Duration {
+        self.terms.age + now.saturating_duration_since(self.arrived)
+    }
+
+    /// The conditions under which the upstream can confirm this response.
+    pub(crate) fn validators(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let pairs = [
+            (header::IF_NONE_MATCH, header::ETAG),
+            (header::IF_MODIFIED_SINCE, header::LAST_MODIFIED),
+        ];
+        pairs
+            .into_iter()
+            .filter_map(|(condition, name)| Some((condition, self.head.get(&name)?.clone())))
+    }
+
+    /// The bytes that it takes in memory. Each shared buffer has a counter of its own.
+    pub(crate) fn weight(&self) -> u64 {
+        const COUNTER: u64 = 32;
+        let (head, shared) = (&self.head, |size| allocated(size) + COUNTER);
+        // Most short names are known to `http`, and need no memory.
+        let names = head
+            .headers
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .filter(|name| name.len() > 16 || name.starts_with("x-"));
+        let encodings = self.encodings.get().map(|all| {
+            allocated(size_of::<Encodings>() + 64) + all.sizes().map(shared).sum::<u64>()
+        });
+        allocated(16 + size_of::<Self>())
+            + allocated(size_of_val(&*self.vary))
+            + allocated(size_of_val(&*head.headers))
+            + shared(head.text.len())
+            + shared(self.body.len())
+            + names.map(|name| shared(name.len())).sum::<u64>()
+            + encodings.unwrap_or(0)
+    }
+}

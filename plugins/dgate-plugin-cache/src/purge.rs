@@ -1,0 +1,122 @@
+//! Purges on all nodes. A purge is a record of the plugin, which every node applies to the stores of all instances.
+
+use crate::selection::Selection;
+use crate::store::Store;
+use bytes::Bytes;
+use dgate_core::exchange::random_id;
+use dgate_core::plugin::{RecordEvent, Records, Subscription};
+use dgate_core::{BoxError, Error, ErrorKind, FieldError, Setup};
+use http::{Method, Request, header};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How long the record of a purge is kept. A node that gets it later removes all its responses.
+const KEPT: Duration = Duration::from_secs(3600);
+/// The number of purges of other nodes that can wait. After more, all responses are removed.
+const WAITING: usize = 4096;
+
+/// The instances of this node. Requests never take its lock.
+pub(crate) struct Caches {
+    stores: Arc<Stores>,
+    records: Records,
+    /// The start of the ids of this node's own purges, which it applies at once.
+    own: String,
+    _subscription: Subscription,
+}
+
+#[derive(Default)]
+struct Stores(Mutex<Vec<Weak<Store>>>);
+
+impl Stores {
+    fn purge(&self, selection: &Selection) -> usize {
+        let all: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        all.iter().map(|store| store.purge(selection)).sum()
+    }
+}
+
+fn unique() -> String {
+    random_id().to_str().unwrap_or_default().to_owned()
+}
+
+impl Caches {
+    /// Adds the store of an instance, and serves `POST /purge` of the plugin's Admin API.
+    pub(crate) fn join(store: &Arc<Store>, setup: &Setup) -> Result<Arc<Self>, BoxError> {
+        let caches = setup.shared(|| Self::new(setup.records()))?;
+        let mut stores = caches.stores.0.lock();
+        stores.retain(|store| store.strong_count() > 0);
+        stores.push(Arc::downgrade(store));
+        drop(stores);
+        let own = caches.clone();
+        setup.admin(move |req| own.clone().serve(req));
+        Ok(caches)
+    }
+
+    fn new(records: Records) -> Result<Self, BoxError> {
+        let (stores, own) = (Arc::<Stores>::default(), unique());
+        let (watched, skipped) = (stores.clone(), own.clone());
+        // Changes of the gateway wait for an event, so a thread reads the stores. It ends with the subscription.
+        let (sender, selections) = sync_channel(WAITING);
+        let (is_behind, has_begun) = (Arc::new(AtomicBool::new(false)), AtomicBool::new(false));
+        let has_lost = is_behind.clone();
+        std::thread::Builder::new()
+            .name("dgate-purge".to_owned())
+            .spawn(move || {
+                for selection in selections {
+                    watched.purge(&if has_lost.swap(false, SeqCst) {
+                        Selection::default()
+                    } else {
+                        selection
+                    });
+                }
+            })?;
+        let subscription = records.watch(move |event| {
+            // The first event has the purges before the start.
+            if !has_begun.swap(true, SeqCst) {
+                return;
+            }
+            let selection = match event {
+                RecordEvent::Put(record) if record.id.starts_with(&skipped) => return,
+                RecordEvent::Put(record) => {
+                    Selection::deserialize(&record.data).unwrap_or_default()
+                }
+                // This node may have missed a purge.
+                _ => Selection::default(),
+            };
+            if sender.try_send(selection).is_err() {
+                is_behind.store(true, SeqCst);
+            }
+        })?;
+        Ok(Self {
+            stores,
+            records,
+            own,
+            _subscription: subscription,
+        })
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        req: Request<Bytes>,
+    ) -> Result<([(header::HeaderName, &'static str); 1], String), BoxError> {
+        if req.method() != Method::POST || req.uri().path() != "/purge" {
+            return Err(Error::new(ErrorKind::NoRoute).into());
+        }
+        let selection: Selection = serde_json::from_slice(req.body())
+            .map_err(|error| FieldError::new("", error.to_string()))?;
+        selection.check()?;
+        // This node comes first, so that it is purged even without a majority.
+        let (stores, own) = (self.stores.clone(), selection.clone());
+        let purged = tokio::task::spawn_blocking(move || stores.purge(&own)).await?;
+        self.records
+            .put(&format!("{}-{}", self.own, unique()), selection, Some(KEPT))
+            .await?;
+        Ok((
+            [(header::CONTENT_TYPE, "application/json")],
+            serde_json::json!({ "purged": purged }).to_string(),
+        ))
+    }
+}

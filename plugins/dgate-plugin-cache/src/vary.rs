@@ -1,0 +1,83 @@
+//! The keys of stored responses: hashes of 128 bits with a seed that clients do not know.
+
+use dgate_core::Exchange;
+use dgate_core::authenticate::shown;
+use dgate_core::content::{is_encoded, list_items};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+
+pub(crate) type Key = u128;
+
+#[derive(Default)]
+pub(crate) struct Seed(RandomState);
+
+impl Seed {
+    pub(crate) fn key(&self, parts: impl Hash) -> Key {
+        let mut hasher = self.0.build_hasher();
+        parts.hash(&mut hasher);
+        let high = hasher.finish();
+        // Like the 128-bit variant of SipHash: continues with the same state, which is twice as wide.
+        hasher.write_u8(0xee);
+        Key::from(high) << 64 | Key::from(hasher.finish())
+    }
+
+    /// The key of a request among responses that differ by these headers (RFC 9111 §4.1).
+    pub(crate) fn variant(
+        &self,
+        origin: Key,
+        names: &[HeaderName],
+        ctx: &Exchange,
+        headers: &HeaderMap,
+    ) -> Key {
+        names.iter().fold(origin, |key, name| {
+            // Credentials count even if a plugin has removed them.
+            let sent = shown(ctx, headers, name);
+            self.key((
+                key,
+                name,
+                normal(name, headers.get_all(name).iter()),
+                normal(name, sent.iter()),
+            ))
+        })
+    }
+}
+
+/// The value of a header without differences that have no meaning. `None` if it is absent.
+fn normal<'a>(name: &HeaderName, lines: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<u8>> {
+    let lines: Vec<_> = lines.map(HeaderValue::as_bytes).collect();
+    lines.first()?;
+    let mut text = lines.join(&b',');
+    if name == header::ACCEPT_ENCODING || name == header::ACCEPT_LANGUAGE {
+        text.retain(|byte| !byte.is_ascii_whitespace());
+        text.make_ascii_lowercase();
+    }
+    if text.contains(&b'"') || name == header::COOKIE || name == header::AUTHORIZATION {
+        return Some(text);
+    }
+    let mut items: Vec<_> = text
+        .split(|byte| *byte == b',')
+        .map(<[u8]>::trim_ascii)
+        .collect();
+    if name == header::ACCEPT_ENCODING {
+        items.sort_unstable();
+    }
+    Some(items.join(&b','))
+}
+
+/// The names in `Vary` after the configured ones. `None` if no request can match, as with `*`.
+pub(crate) fn names(headers: &HeaderMap, configured: &[HeaderName]) -> Option<Box<[HeaderName]>> {
+    let own = list_items(headers, header::VARY)
+        .map(|name| HeaderName::from_bytes(name).ok().filter(|_| name != b"*"));
+    // Some upstreams forget to list it.
+    let implied = is_encoded(headers).then_some(header::ACCEPT_ENCODING);
+    let implied = implied.filter(|name| {
+        !list_items(headers, header::VARY).any(|own| own.eq_ignore_ascii_case(name.as_ref()))
+    });
+    configured
+        .iter()
+        .cloned()
+        .chain(implied)
+        .map(Some)
+        .chain(own)
+        .collect()
+}

@@ -1,0 +1,98 @@
+//! The configuration of the plugin.
+
+use dgate_core::units::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Compresses responses with Brotli, Zstandard or gzip.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CompressConfig {
+    /// The encodings. Among those that a client likes equally, the first one wins. An empty list turns compression off.
+    pub encodings: Vec<Encoding>,
+    /// Smaller bodies stay as they are.
+    pub min_bytes: Size,
+    /// The media types to compress. One `*` stands for any text.
+    pub content_types: Vec<String>,
+    /// A higher level makes smaller bodies, and takes more time.
+    pub levels: Levels,
+    /// Whether the upstream gets the tags in `If-Match` without `W/`. Turn it off if its own tags are weak, as in OData and FHIR.
+    pub restore_if_match: bool,
+}
+
+/// A content coding.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Encoding {
+    /// Brotli.
+    Br,
+    /// Zstandard.
+    Zstd,
+    /// gzip.
+    Gzip,
+}
+
+/// The level of each encoding.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Levels {
+    /// From 1 to 6.
+    pub br: u8,
+    /// From 1 to 9.
+    pub zstd: u8,
+    /// From 1 to 9.
+    pub gzip: u8,
+}
+
+impl Default for Levels {
+    fn default() -> Self {
+        Self {
+            br: 4,
+            zstd: 3,
+            gzip: 5,
+        }
+    }
+}
+
+impl Default for CompressConfig {
+    fn default() -> Self {
+        let types = [
+            "text/*",
+            "application/json",
+            "application/*+json",
+            "application/x-ndjson",
+            "application/javascript",
+            "application/x-javascript",
+            "application/xml",
+            "application/*+xml",
+            "application/yaml",
+            "application/wasm",
+            "image/svg+xml",
+            "image/x-icon",
+            "image/vnd.microsoft.icon",
+            "font/otf",
+            "font/ttf",
+        ];
+        Self {
+            encodings: vec![Encoding::Br, Encoding::Zstd, Encoding::Gzip],
+            min_bytes: Size::kib(1),
+            content_types: types.map(Into::into).into(),
+            levels: Levels::default(),
+            restore_if_match: true,
+        }
+    }
+}
+
+impl Encoding {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Br => "br",
+            Self::Zstd => "zstd",
+            Self::Gzip => "gzip",
+        }
+    }
+}

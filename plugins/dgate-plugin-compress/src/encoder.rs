@@ -1,0 +1,135 @@
+//! One interface for the three codecs. It works in slices, and lets other requests run between them.
+
+use crate::config::{Encoding, Levels};
+use brotli::CompressorWriter;
+use brotli::enc::BrotliEncoderParams;
+use bytes::Bytes;
+use flate2::{Compress, Compression, FlushCompress, Status};
+use std::cell::Cell;
+use std::io::{self, Write};
+use zstd::stream::raw::CParameter;
+
+/// The input between two pauses, which takes about a millisecond.
+const SLICE: usize = 32 * 1024;
+/// The windows of Brotli and Zstandard have 512 KiB. They decide the memory of an encoder, and of the client's decoder.
+const WINDOW_BITS: u32 = 19;
+
+thread_local! {
+    /// The state of the last gzip body, with its level. A new one costs more than compressing a small body.
+    static SPARE: Cell<Option<(u8, Compress)>> = const { Cell::new(None) };
+}
+
+pub(crate) struct Encoder {
+    codec: Codec,
+    /// The input since the last pause.
+    worked: usize,
+}
+
+enum Codec {
+    Br(Box<CompressorWriter<Vec<u8>>>),
+    Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
+    Gzip(u8, Compress, Vec<u8>),
+}
+
+impl Encoder {
+    /// With the exact `size` of the input, small bodies need less memory.
+    pub(crate) fn new(encoding: Encoding, levels: Levels, size: Option<usize>) -> io::Result<Self> {
+        let codec = match encoding {
+            Encoding::Br => {
+                let needed = size.map_or(WINDOW_BITS, |size| size.max(1).ilog2() + 1);
+                let params = BrotliEncoderParams {
+                    quality: levels.br.into(),
+                    lgwin: needed.clamp(16, WINDOW_BITS).cast_signed(),
+                    size_hint: size.unwrap_or(0),
+                    ..BrotliEncoderParams::default()
+                };
+                Codec::Br(Box::new(CompressorWriter::with_params(
+                    Vec::new(),
+                    8192,
+                    &params,
+                )))
+            }
+            Encoding::Zstd => {
+                let mut codec = zstd::stream::write::Encoder::new(Vec::new(), levels.zstd.into())?;
+                codec.set_parameter(CParameter::WindowLog(WINDOW_BITS))?;
+                codec.set_pledged_src_size(size.map(|size| size as u64))?;
+                Codec::Zstd(codec)
+            }
+            Encoding::Gzip => {
+                let state = match SPARE.take() {
+                    Some((level, mut state)) if level == levels.gzip => {
+                        state.reset();
+                        state
+                    }
+                    _ => Compress::new_gzip(Compression::new(levels.gzip.into()), 15),
+                };
+                Codec::Gzip(levels.gzip, state, Vec::new())
+            }
+        };
+        Ok(Self { codec, worked: 0 })
+    }
+
+    /// Takes the next slice from `input`.
+    pub(crate) async fn write(&mut self, input: &mut Bytes) -> io::Result<()> {
+        if self.worked >= SLICE {
+            self.worked = 0;
+            tokio::task::yield_now().await;
+        }
+        let slice = input.split_to(input.len().min(SLICE));
+        self.worked += slice.len();
+        match &mut self.codec {
+            Codec::Br(codec) => codec.write_all(&slice),
+            Codec::Zstd(codec) => codec.write_all(&slice),
+            Codec::Gzip(_, state, output) => deflate(state, &slice, output, FlushCompress::None),
+        }
+    }
+
+    /// Writes enough output for the client to decode all input.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        match &mut self.codec {
+            Codec::Br(codec) => codec.flush(),
+            Codec::Zstd(codec) => codec.flush(),
+            Codec::Gzip(_, state, output) => deflate(state, &[], output, FlushCompress::Sync),
+        }
+    }
+
+    /// The output that nobody has taken yet.
+    pub(crate) fn output(&mut self) -> &mut Vec<u8> {
+        match &mut self.codec {
+            Codec::Br(codec) => codec.get_mut(),
+            Codec::Zstd(codec) => codec.get_mut(),
+            Codec::Gzip(_, _, output) => output,
+        }
+    }
+
+    /// Returns the rest of the output.
+    pub(crate) fn finish(self) -> io::Result<Vec<u8>> {
+        match self.codec {
+            Codec::Br(codec) => codec.finish(),
+            Codec::Zstd(codec) => codec.finish(),
+            Codec::Gzip(level, mut state, mut output) => {
+                deflate(&mut state, &[], &mut output, FlushCompress::Finish)?;
+                SPARE.set(Some((level, state)));
+                Ok(output)
+            }
+        }
+    }
+}
+
+fn deflate(
+    state: &mut Compress,
+    mut input: &[u8],
+    output: &mut Vec<u8>,
+    flush: FlushCompress,
+) -> io::Result<()> {
+    loop {
+        output.reserve(4096);
+        let before = state.total_in();
+        let status = state.compress_vec(input, output, flush)?;
+        input = &input[(state.total_in() - before) as usize..];
+        // If room is left, the codec has nothing more to write.
+        if status == Status::StreamEnd || input.is_empty() && output.len() < output.capacity() {
+            return Ok(());
+        }
+    }
+}

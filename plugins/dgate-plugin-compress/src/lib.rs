@@ -1,0 +1,133 @@
+//! `compress`: compresses responses with Brotli, Zstandard or gzip.
+//!
+//! It uses the codecs below tower-http directly. That layer cannot share its result with a cache, and it neither yields
+//! during a long compression nor limits the number of encoders.
+//!
+//! ```
+//! use dgate_core::{Body, Exchange, Pipeline};
+//! use dgate_plugin_compress::{CompressConfig, CompressLayer};
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let text = Pipeline::handler(|_: Exchange| async { "hello ".repeat(1000) });
+//! let stack = text.layer(CompressLayer::new(CompressConfig::default())?);
+//! let req = http::Request::get("/").header("accept-encoding", "gzip").body(Body::empty())?;
+//! assert_eq!(stack.answer(req).await?.headers()["content-encoding"], "gzip");
+//! # Ok(()) }
+//! ```
+
+mod body;
+mod config;
+mod encoder;
+mod rules;
+
+pub use config::{CompressConfig, Encoding, Levels};
+
+use dgate_core::content::Encodings;
+use dgate_core::pipeline::{Answer, Inner};
+use dgate_core::{
+    BoxError, BoxFuture, Exchange, FieldError, Flow, Guard, Pipeline, PipelineLayer, Plugin,
+    Request, Response, Setup, plugin,
+};
+use rules::Rules;
+use std::sync::Arc;
+use tower_layer::Layer;
+
+/// Compression as a layer, and as the plugin `compress`.
+#[derive(Clone, Debug)]
+pub struct CompressLayer {
+    rules: Arc<Rules>,
+    /// Whether [`Plugin::guard`] runs too.
+    has_guard: bool,
+}
+
+impl CompressLayer {
+    /// Creates the layer.
+    ///
+    /// # Errors
+    /// A media type or a level is invalid.
+    pub fn new(config: CompressConfig) -> Result<Self, FieldError> {
+        Ok(Self {
+            rules: Arc::new(Rules::new(config)?),
+            has_guard: false,
+        })
+    }
+}
+
+#[plugin]
+impl Plugin for CompressLayer {
+    const NAME: &'static str = "compress";
+    type Config = CompressConfig;
+
+    /// The layer is around all plugins and modules, so that they see plain bodies.
+    fn new(config: CompressConfig, setup: &Setup) -> Result<Self, BoxError> {
+        let layer = Self::new(config)?;
+        setup.outer_layer(PipelineLayer::new(Self {
+            has_guard: true,
+            ..layer.clone()
+        }));
+        Ok(layer)
+    }
+
+    /// Changes the request at its place in the list, so that an earlier plugin can check a signature.
+    fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        if is_innermost(ctx, &self.rules) {
+            self.rules.restore_tags(req.headers_mut());
+        }
+        Ok(Guard::Passed)
+    }
+}
+
+impl<S: Inner> Layer<S> for CompressLayer {
+    type Service = Pipeline;
+    fn layer(&self, inner: S) -> Pipeline {
+        Pipeline::of(Compress {
+            layer: self.clone(),
+            inner: Pipeline::new(inner),
+        })
+    }
+}
+
+struct Compress {
+    layer: CompressLayer,
+    inner: Pipeline,
+}
+
+/// The instance that decides about a response: the innermost one.
+#[derive(Clone)]
+struct Innermost(usize);
+
+fn is_innermost(ctx: &Exchange, rules: &Arc<Rules>) -> bool {
+    ctx.vars()
+        .get::<Innermost>()
+        .is_some_and(|innermost| innermost.0 == Arc::as_ptr(rules).addr())
+}
+
+impl Answer for Compress {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let rules = self.layer.rules.clone();
+        ctx.vars().insert(Innermost(Arc::as_ptr(&rules).addr()));
+        Encodings::announce(&ctx, rules.is_on());
+        if !rules.is_on() {
+            return self.inner.answer_in(ctx, req);
+        }
+        let asked = rules.asked(&req);
+        if !self.layer.has_guard {
+            rules.restore_tags(req.headers_mut());
+        }
+        let answer = self.inner.answer_in(ctx.clone(), req);
+        Box::pin(async move {
+            let mut response = answer.await?;
+            let decides = is_innermost(&ctx, &rules);
+            match decides
+                .then(|| rules.prepare(&asked, &mut response))
+                .flatten()
+            {
+                Some(encoding) => Ok(body::compress(&rules, &ctx, encoding, response).await?),
+                None => Ok(response),
+            }
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! `fault-injection`: delays a share of the requests, or lets them fail.
+//!
+//! ```
+//! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_plugin_fault_injection::FaultInjection;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let config = serde_json::from_str(r#"{"abort": {"status": 502}}"#)?;
+//! let setup = Setup::default();
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(ModuleLayer::plugin(FaultInjection::new(config, &setup)?));
+//! let error = stack.answer(Request::new(Body::empty())).await.unwrap_err();
+//! assert_eq!(dgate_core::Error::classify(error).status(), 502);
+//! # Ok(()) }
+//! ```
+
+use dgate_core::units::Duration;
+use dgate_core::{
+    BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
+};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Each delayed request keeps its connection.
+const MAX_DELAY: Duration = Duration::from_secs(600);
+
+/// Delays requests or lets them fail, to test how clients cope.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FaultInjectionConfig {
+    /// Responds with an error instead of the upstream.
+    #[serde(default)]
+    pub abort: Option<Abort>,
+    /// Waits before the request continues or is aborted.
+    #[serde(default)]
+    pub delay: Option<Delay>,
+}
+
+/// An injected error.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Abort {
+    /// The status of the response.
+    #[schemars(range(min = 400, max = 599))]
+    pub status: u16,
+    /// The share of the requests, from 0 to 100.
+    #[serde(default = "all")]
+    #[schemars(range(min = 0, max = 100))]
+    pub percentage: f64,
+}
+
+/// An injected delay.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Delay {
+    /// How long a request waits, at most 10 minutes.
+    pub duration: Duration,
+    /// The share of the requests, from 0 to 100.
+    #[serde(default = "all")]
+    #[schemars(range(min = 0, max = 100))]
+    pub percentage: f64,
+}
+
+fn all() -> f64 {
+    100.0
+}
+
+/// The plugin `fault-injection`.
+#[derive(Clone, Debug)]
+pub struct FaultInjection {
+    abort: Option<(StatusCode, f64)>,
+    delay: Option<Delay>,
+}
+
+fn strikes(percentage: f64) -> bool {
+    fastrand::f64() * 100.0 < percentage
+}
+
+#[plugin]
+impl Plugin for FaultInjection {
+    const NAME: &'static str = "fault-injection";
+    type Config = FaultInjectionConfig;
+
+    fn new(config: FaultInjectionConfig, _: &Setup) -> Result<Self, BoxError> {
+        let FaultInjectionConfig { abort, delay } = config;
+        if abort.is_none() && delay.is_none() {
+            return Err(FieldError::new("", "expected `abort`, `delay` or both").into());
+        }
+        if delay
+            .as_ref()
+            .is_some_and(|delay| delay.duration.get() > MAX_DELAY.get())
+        {
+            return Err(FieldError::new("/delay/duration", "expected at most 10m").into());
+        }
+        let abort = abort.map(|abort| match StatusCode::from_u16(abort.status) {
+            Ok(status) if (400..600).contains(&abort.status) => Ok((status, abort.percentage)),
+            _ => Err(FieldError::new(
+                "/abort/status",
+                "expected a status from 400 to 599",
+            )),
+        });
+        Ok(Self {
+            abort: abort.transpose()?,
+            delay,
+        })
+    }
+
+    async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
+        if let Some(delay) = self
+            .delay
+            .as_ref()
+            .filter(|delay| strikes(delay.percentage))
+        {
+            tokio::time::sleep(delay.duration.get()).await;
+        }
+        match self.abort.filter(|(_, percentage)| strikes(*percentage)) {
+            Some((status, _)) => Err(Error::new(ErrorKind::Injected).with_status(status).into()),
+            None => Ok(req),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! `mirror`: sends copies of requests to another service, and discards their responses.
+//!
+//! ```
+//! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_plugin_mirror::Mirror;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let config = serde_json::from_str(r#"{"service": "next"}"#)?;
+//! let setup = Setup::default().with_service("next", Pipeline::handler(|_: Exchange| async { "unseen" }));
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(ModuleLayer::plugin(Mirror::new(config, &setup)?));
+//! assert_eq!(stack.answer(Request::new(Body::empty())).await?.status(), 200);
+//! # Ok(()) }
+//! ```
+
+use dgate_core::plugin::ServiceRef;
+use dgate_core::units::Size;
+use dgate_core::{
+    BoxError, Exchange, Flow, Next, Plugin, Request, RequestCopies, Response, Setup, plugin,
+};
+use http::HeaderValue;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Sends copies of requests to another service.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorConfig {
+    /// The service that gets the copies.
+    pub service: String,
+    /// The share of the requests that are copied, from 0 to 1.
+    #[serde(default = "all")]
+    #[schemars(range(min = 0, max = 1))]
+    pub ratio: f64,
+    /// Requests with a larger body are not copied.
+    #[serde(default = "max_body")]
+    pub max_body: Size,
+    /// Whether copies leave out the body. Requests of any size are then copied.
+    #[serde(default)]
+    pub without_body: bool,
+}
+
+fn all() -> f64 {
+    1.0
+}
+
+fn max_body() -> Size {
+    Size::mib(1)
+}
+
+/// The plugin `mirror`.
+#[derive(Clone, Debug)]
+pub struct Mirror {
+    service: ServiceRef,
+    ratio: f64,
+    without_body: bool,
+    copies: RequestCopies,
+}
+
+#[plugin]
+impl Plugin for Mirror {
+    const NAME: &'static str = "mirror";
+    const PASSES_ON: bool = true;
+    type Config = MirrorConfig;
+
+    fn new(config: MirrorConfig, setup: &Setup) -> Result<Self, BoxError> {
+        let counters = RequestCopies::RESULTS.map(|result| {
+            let labels = [
+                ("namespace", &*setup.namespace),
+                ("service", &config.service),
+                ("result", result),
+            ];
+            (
+                result,
+                setup.counter("dgate_mirror_requests_total", &labels),
+            )
+        });
+        let count = move |result| {
+            counters
+                .iter()
+                .filter(|(name, _)| *name == result)
+                .for_each(|(_, counter)| counter.add(1));
+        };
+        Ok(Self {
+            service: setup.service("/service", &config.service),
+            ratio: config.ratio,
+            without_body: config.without_body,
+            copies: RequestCopies::new(
+                HeaderValue::from_static("mirror"),
+                config.max_body.bytes(),
+                count,
+            ),
+        })
+    }
+
+    /// A handler runs after all request modifiers, so the copy is authenticated, and is what the upstream gets.
+    async fn request_handler(
+        &self,
+        ctx: &Exchange,
+        mut req: Request,
+        next: Next,
+    ) -> Flow<Response> {
+        if !ctx.is_shadow()
+            && fastrand::f64() < self.ratio
+            && let Some(service) = self.service.for_route(ctx)
+        {
+            match self.without_body {
+                true => self.copies.send_head(ctx, &req, service),
+                false => self.copies.send(ctx, &mut req, service),
+            }
+        }
+        Ok(next.run(req).await?)
+    }
+}

@@ -1,0 +1,68 @@
+//! The configuration of the plugin.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// Divides requests between services by weight.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrafficSplitConfig {
+    /// The first rule that matches decides. Other requests go to the service of the route.
+    #[schemars(length(min = 1))]
+    pub rules: Vec<Rule>,
+    /// Keeps each client on one service. Without it, each request is drawn by itself.
+    #[serde(default)]
+    pub sticky: Option<Sticky>,
+}
+
+/// Some requests, and their services.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// Conditions that all must be met. Without any, the rule matches every request.
+    #[serde(default, rename = "match")]
+    pub conditions: Conditions,
+    /// The services.
+    pub backends: Vec<Backend>,
+}
+
+/// Conditions as in a route: an exact value or `/regex/`.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Conditions {
+    /// An exact value or `/regex/` for each header.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// The same for query parameters.
+    #[serde(default)]
+    pub query: BTreeMap<String, String>,
+}
+
+/// A service with its share.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Backend {
+    /// The name of the service.
+    pub service: String,
+    /// Its share, relative to the others. With 0, it gets no requests.
+    #[serde(default = "one")]
+    pub weight: u32,
+}
+
+fn one() -> u32 {
+    1
+}
+
+/// What identifies a client.
+#[non_exhaustive]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Sticky {
+    /// `client_ip`, `consumer`, `header:NAME` or `cookie:NAME`. If a request lacks it, its address counts.
+    pub by: String,
+}

@@ -1,0 +1,165 @@
+//! `traffic-split`: divides the requests of a route between services by weight.
+//!
+//! ```
+//! use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+//! use dgate_plugin_traffic_split::TrafficSplit;
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+//! let config = serde_json::from_str(r#"{"rules": [{"backends": [{"service": "new"}]}]}"#)?;
+//! let setup = Setup::default().with_service("new", Pipeline::handler(|_: Exchange| async { [("x-version", "2")] }));
+//! let stack = Pipeline::handler(|_: Exchange| async { "hello" }).layer(ModuleLayer::plugin(TrafficSplit::new(config, &setup)?));
+//! assert_eq!(stack.answer(Request::new(Body::empty())).await?.headers()["x-version"], "2");
+//! # Ok(()) }
+//! ```
+
+mod config;
+mod sticky;
+
+pub use config::{Backend, Conditions, Rule, Sticky, TrafficSplitConfig};
+
+use dgate_core::matcher::Matchers;
+use dgate_core::metrics::Counter;
+use dgate_core::plugin::ServiceRef;
+use dgate_core::{
+    BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Guard, Next, Plugin, Request, Response,
+    Setup, plugin,
+};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use sticky::Points;
+
+/// The plugin `traffic-split`.
+pub struct TrafficSplit {
+    rules: Vec<Shares>,
+    sticky: Option<Points>,
+}
+
+/// A parsed rule.
+struct Shares {
+    conditions: Matchers,
+    /// Each with the sum of the weights up to it.
+    services: Vec<(u64, Arc<Counted>)>,
+    total: u64,
+}
+
+struct Counted {
+    service: ServiceRef,
+    requests: Counter,
+}
+
+/// The choice for a request. That of a more specific instance replaces it.
+#[derive(Clone)]
+struct Choice(Arc<Counted>);
+
+impl Shares {
+    fn parse(rule: &Rule, pointer: &str, setup: &Setup) -> Result<Self, FieldError> {
+        let conditions = Matchers::parse(&rule.conditions.headers, &rule.conditions.query)
+            .map_err(|errors| {
+                let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
+                FieldError::new(format!("{pointer}/match"), texts.join("; "))
+            })?;
+        let (mut services, mut total) = (Vec::new(), 0);
+        for (at, backend) in rule.backends.iter().enumerate() {
+            let labels = [
+                ("namespace", &*setup.namespace),
+                ("place", &setup.place),
+                ("service", &backend.service),
+            ];
+            let counted = Counted {
+                service: setup
+                    .service(format!("{pointer}/backends/{at}/service"), &backend.service),
+                requests: setup.counter("dgate_split_requests_total", &labels),
+            };
+            total += u64::from(backend.weight);
+            services.push((total, Arc::new(counted)));
+        }
+        match total {
+            0 => Err(FieldError::new(
+                format!("{pointer}/backends"),
+                "expected a service with a weight above 0",
+            )),
+            _ => Ok(Self {
+                conditions,
+                services,
+                total,
+            }),
+        }
+    }
+
+    /// The service at a point between 0 and `u64::MAX`. If weights change, only the points near the borders move.
+    fn at(&self, point: u64) -> Option<&Arc<Counted>> {
+        let weight = ((u128::from(point) * u128::from(self.total)) >> 64) as u64;
+        Some(&self.services.iter().find(|(end, _)| weight < *end)?.1)
+    }
+}
+
+impl TrafficSplit {
+    fn has(&self, counted: &Arc<Counted>) -> bool {
+        let mut all = self.rules.iter().flat_map(|rule| &rule.services);
+        all.any(|(_, known)| Arc::ptr_eq(known, counted))
+    }
+}
+
+#[plugin]
+impl Plugin for TrafficSplit {
+    const NAME: &'static str = "traffic-split";
+    type Config = TrafficSplitConfig;
+
+    fn new(config: TrafficSplitConfig, setup: &Setup) -> Result<Self, BoxError> {
+        let sticky = config
+            .sticky
+            .map(|sticky| Points::parse(&sticky.by))
+            .transpose()?;
+        let mut rules: Vec<Shares> = Vec::new();
+        for (at, rule) in config.rules.iter().enumerate() {
+            let pointer = format!("/rules/{at}");
+            if rules.iter().any(|earlier| earlier.conditions.count() == 0) {
+                setup.warn(
+                    &pointer,
+                    "this rule never applies: move it above the rule without `match`",
+                );
+            }
+            rules.push(Shares::parse(rule, &pointer, setup)?);
+        }
+        Ok(Self { rules, sticky })
+    }
+
+    /// Chooses before the handlers run, so that a cache knows the service wherever it is listed.
+    fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
+        let rule = self
+            .rules
+            .iter()
+            .find(|rule| rule.conditions.matches(req.headers(), req.uri().query()));
+        let point = || match &self.sticky {
+            Some(points) => points.of(ctx, req.headers()),
+            // The copy of a request in a rollout has its id, and must meet the same service.
+            None => BuildHasherDefault::<DefaultHasher>::default().hash_one(ctx.id()),
+        };
+        if let Some(counted) = rule.and_then(|rule| rule.at(point())) {
+            counted.service.choose(ctx);
+            ctx.vars().insert(Choice(counted.clone()));
+        }
+        Ok(Guard::Passed)
+    }
+
+    async fn request_handler(
+        &self,
+        ctx: &Exchange,
+        req: Request,
+        mut next: Next,
+    ) -> Flow<Response> {
+        let choice = ctx.vars().get::<Choice>().cloned();
+        if let Some(Choice(counted)) = choice.filter(|choice| self.has(&choice.0)) {
+            counted.requests.add(u64::from(!ctx.is_shadow()));
+            let name = counted.service.name();
+            // The route's own service keeps its fallback.
+            if ctx.route().and_then(|route| route.service.as_deref()) != Some(name) {
+                let missing = || {
+                    Error::new(ErrorKind::NoEndpoint)
+                        .with_cause(format!("service `{name}` is unknown"))
+                };
+                next = next.with_service(counted.service.for_route(ctx).ok_or_else(missing)?);
+            }
+        }
+        Ok(next.run(req).await?)
+    }
+}

@@ -1,0 +1,298 @@
+//! Concurrent misses, slow clients, and upstreams that break.
+
+use super::bundle;
+use crate::tables::send;
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+use futures_util::future::join_all;
+use http::Response;
+use serde_json::json;
+use std::sync::Arc;
+use tokio::sync::{Barrier, Semaphore};
+
+const GET: &str = "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n";
+const HEAD: &str = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nConnection: close\r\n";
+
+fn cached(upstream: String) -> TestGateway {
+    TestGateway::start(bundle(
+        upstream,
+        json!([{"name": "cache", "config": {"max_body": "16MiB", "max_wait": "10m"}}]),
+    ))
+}
+
+/// Each response waits for a permit.
+fn gated(control: &'static str) -> (TestUpstream, Arc<Semaphore>) {
+    let gate = Arc::new(Semaphore::new(0));
+    let own = gate.clone();
+    let upstream = TestUpstream::with(move |req| {
+        let gate = own.clone();
+        async move {
+            gate.acquire().await.unwrap().forget();
+            let head = Response::builder()
+                .header("cache-control", control)
+                .header("vary", "x-lang")
+                .header("cache-tag", "all");
+            head.body(req.header("x-lang").unwrap_or("none").to_owned())
+                .unwrap()
+        }
+    });
+    (upstream, gate)
+}
+
+#[tokio::test]
+async fn concurrent_misses_become_one_request_for_each_variant() {
+    let (upstream, gate) = gated("max-age=600");
+    let (gateway, mut clients) = (cached(upstream.url()), Vec::new());
+    for language in ["de", "fr"].repeat(10) {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(format!(
+            "GET / HTTP/1.1\r\nHost: a.test\r\nX-Lang: {language}\r\n\r\n"
+        ))
+        .await;
+        clients.push((conn, language));
+    }
+    gate.add_permits(100);
+    for (conn, language) in &mut clients {
+        assert_eq!(conn.read_response().await.text(), *language);
+    }
+    assert_eq!(upstream.requests().len(), 2);
+}
+
+#[tokio::test]
+async fn requests_for_private_responses_run_side_by_side() {
+    let all = Arc::new(Barrier::new(5));
+    let upstream = TestUpstream::with(move |req| {
+        let all = all.clone();
+        async move {
+            if req.header("x-together").is_some() {
+                all.wait().await;
+            }
+            Response::builder()
+                .header("cache-control", "private")
+                .body(String::new())
+                .unwrap()
+        }
+    });
+    let gateway = cached(upstream.url());
+    send(&gateway, "GET /").await;
+    let replies = join_all((0..5).map(|_| send(&gateway, "GET /\nX-Together: 1"))).await;
+    assert!(replies.iter().all(|reply| reply.status == 200));
+}
+
+#[tokio::test]
+async fn a_waiting_client_takes_over_when_the_first_one_leaves() {
+    let (upstream, gate) = gated("max-age=600");
+    let gateway = cached(upstream.url());
+    let (mut first, mut second) = (
+        Conn::open(gateway.addr()).await,
+        Conn::open(gateway.addr()).await,
+    );
+    first.send(GET).await;
+    poll_until(DEADLINE, "the first request", async || {
+        upstream.requests().len() == 1
+    })
+    .await;
+    second.send(GET).await;
+    first.reset();
+    gate.add_permits(2);
+    assert_eq!(second.read_response().await.text(), "none");
+}
+
+#[tokio::test]
+async fn a_purge_also_ends_a_response_that_is_on_its_way() {
+    let (upstream, gate) = gated("max-age=600");
+    let gateway = cached(upstream.url());
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(GET).await;
+    poll_until(DEADLINE, "the request", async || {
+        upstream.requests().len() == 1
+    })
+    .await;
+    gateway
+        .admin("DELETE", "/api/v1/cache/default?tag=all", None)
+        .await;
+    gate.add_permits(2);
+    assert_eq!(
+        conn.read_response().await.header("cache-status"),
+        Some("dgate; fwd=miss")
+    );
+    send(&gateway, "GET /").await;
+    assert_eq!(upstream.requests().len(), 2);
+}
+
+#[tokio::test]
+async fn a_broken_body_is_not_stored() {
+    for framing in [
+        "Content-Length: 5\r\n\r\nab",
+        "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n",
+    ] {
+        let gate = Arc::new(Semaphore::new(0));
+        let own = gate.clone();
+        let upstream = RawUpstream::start(move |mut conn| {
+            let gate = own.clone();
+            async move {
+                conn.read_head().await?;
+                match conn.index() {
+                    0 | 1 => conn.write(format!("{HEAD}{framing}")).await?,
+                    _ => {
+                        conn.write(format!("{HEAD}Content-Length: 5\r\n\r\nwhole"))
+                            .await?
+                    }
+                }
+                if conn.index() == 1 {
+                    drop(gate.acquire().await);
+                }
+                conn.close().await
+            }
+        });
+        let gateway = cached(upstream.url());
+        let open = || Conn::open(gateway.addr());
+        let (mut early, mut late, mut waiting) = (open().await, open().await, open().await);
+        early.send(GET).await;
+        assert!(
+            early
+                .try_response()
+                .await
+                .ok()
+                .is_none_or(|reply| reply.status == 502)
+        );
+        late.send(GET).await;
+        assert_eq!(late.read_head().await.status, 200);
+        waiting.send(GET).await;
+        gate.add_permits(1);
+        assert!(!late.read_to_close().await.ends_with(b"0\r\n\r\n"));
+        assert_eq!(waiting.read_response().await.text(), "whole");
+    }
+}
+
+#[tokio::test]
+async fn a_first_client_that_does_not_read_holds_up_nobody() {
+    const SIZE: usize = 12 << 20;
+    let gate = Arc::new(Semaphore::new(0));
+    let own = gate.clone();
+    let upstream = RawUpstream::start(move |mut conn| {
+        let gate = own.clone();
+        async move {
+            conn.read_head().await?;
+            conn.write(format!("{HEAD}Content-Length: {SIZE}\r\n\r\n"))
+                .await?;
+            drop(gate.acquire().await);
+            conn.write(vec![b'x'; SIZE]).await
+        }
+    });
+    let gateway = cached(upstream.url());
+    let mut slow = Conn::open(gateway.addr()).await;
+    slow.send(GET).await;
+    slow.read_head().await;
+    gate.add_permits(1);
+    assert_eq!(send(&gateway, "GET /").await.body.len(), SIZE);
+    assert_eq!(
+        (slow.read_exact(SIZE).await.len(), upstream.connections()),
+        (SIZE, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_body_that_outgrows_the_limit_and_trailers_reach_the_client() {
+    let chunks = format!(
+        "{HEAD}Transfer-Encoding: chunked\r\n\r\n{}0\r\n\r\n",
+        "5\r\nhello\r\n".repeat(30_000)
+    );
+    let upstream = RawUpstream::answering(chunks);
+    let gateway = TestGateway::start(bundle(
+        upstream.url(),
+        json!([{"name": "cache", "config": {"max_body": "100KiB"}}]),
+    ));
+    for _ in 0..2 {
+        assert_eq!(
+            get(gateway.addr(), "/").await.text(),
+            "hello".repeat(30_000)
+        );
+    }
+    assert_eq!(upstream.connections(), 2);
+    let upstream = RawUpstream::answering(format!(
+        "{HEAD}Trailer: x-sum\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-sum: 1\r\n\r\n"
+    ));
+    let gateway = cached(upstream.url());
+    for _ in 0..2 {
+        assert_eq!(
+            send(&gateway, "GET /\nTE: trailers").await.trailers.len(),
+            1
+        );
+    }
+}
+
+#[tokio::test]
+async fn clients_with_a_copy_or_a_range_fill_the_cache_too() {
+    let upstream = TestUpstream::with(|req| {
+        let head = Response::builder()
+            .header("cache-control", "max-age=600")
+            .header("etag", "\"1\"");
+        std::future::ready(
+            match (req.header("if-none-match"), req.header("range")) {
+                (Some(_), _) => head.status(304).body(""),
+                (_, Some(_)) => head
+                    .status(206)
+                    .header("content-range", "bytes 0-0/5")
+                    .body("w"),
+                _ => head.body("whole"),
+            }
+            .unwrap(),
+        )
+    });
+    let gateway = cached(upstream.url());
+    for (request, status) in [
+        ("GET /a\nIf-None-Match: \"1\"", 304),
+        ("GET /b\nRange: bytes=0-0", 206),
+    ] {
+        poll_until(DEADLINE, request, async || {
+            let reply = send(&gateway, request).await;
+            assert_eq!(reply.status, status);
+            reply.header("cache-status") == Some("dgate; hit")
+        })
+        .await;
+    }
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send("HEAD /a HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+    let head = conn.read_response_to("HEAD").await;
+    assert_eq!(
+        (head.header("content-length"), head.header("cache-status")),
+        (Some("5"), Some("dgate; hit"))
+    );
+}
+
+#[tokio::test]
+async fn a_refresh_that_breaks_late_leaves_the_expired_response_for_errors() {
+    let gate = Arc::new(Semaphore::new(0));
+    let own = gate.clone();
+    let upstream = RawUpstream::start(move |mut conn| {
+        let gate = own.clone();
+        async move {
+            conn.read_head().await?;
+            let expired = format!(
+                "{HEAD}Cache-Control: stale-if-error=600\r\nAge: 600\r\nContent-Length: 3\r\n\r\n"
+            );
+            match conn.index() {
+                0 => conn.write(expired + "old").await?,
+                1 => {
+                    conn.write(expired + "n").await?;
+                    drop(gate.acquire().await);
+                }
+                _ => {
+                    conn.write("HTTP/1.1 500 No\r\nContent-Length: 0\r\n\r\n")
+                        .await?
+                }
+            }
+            conn.close().await
+        }
+    });
+    let gateway = cached(upstream.url());
+    send(&gateway, "GET /").await;
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(GET).await;
+    conn.read_head().await;
+    gate.add_permits(1);
+    conn.read_to_close().await;
+    assert_eq!(send(&gateway, "GET /").await.text(), "old");
+}

@@ -1,0 +1,115 @@
+//! Purges over the Admin API and the command line, also in a cluster.
+
+use super::{Site, bundle, obedient};
+use crate::tables::send;
+use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::process::{Process, Reserved};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_purge_removes_what_it_names() {
+    let version = json!({"name": "request-transform", "config": {"add": {"query": {"v": "2"}}}});
+    let site = Site::with(json!([version, {"name": "cache", "config": {"ttl": "1h"}}]));
+    let requests = [
+        "GET /shop/caf%C3%A9?id=1\nSay-Cache-Tag: product-1, list\nSay-Vary: x-a",
+        "GET /shop/caf%C3%A9?id=1\nX-A: 1\nSay-Vary: x-a",
+        "GET /shop/2\nSay-Surrogate-Key: product-2 list",
+        "GET /about\nSay-Cache-Tag: product",
+    ];
+    for (place, gone) in [
+        ("default/all?tag=none", [true; 4]),
+        ("default/all?tag=list", [true, false, true, false]),
+        ("default?tag=product", [false, false, false, true]),
+        ("default?tag=product,product-2", [false, false, true, true]),
+        (
+            "default/all?path=%2Fshop%2Fcaf%C3%A9%3Fid%3D1",
+            [true, true, false, false],
+        ),
+        ("default/all?path=/shop", [false; 4]),
+        ("default/all?path=/shop/*", [true, true, true, false]),
+        ("default/all", [true; 4]),
+    ] {
+        let purged = site
+            .gateway
+            .admin("DELETE", &format!("/api/v1/cache/{place}"), None)
+            .await
+            .json();
+        if !place.ends_with("none") {
+            assert_eq!(
+                purged,
+                json!({"purged": gone.iter().filter(|gone| **gone).count()}),
+                "{place}"
+            );
+        }
+        for (request, is_gone) in requests.into_iter().zip(gone) {
+            let reply = send(&site.gateway, request).await;
+            assert_eq!(
+                reply.header("cache-status") != Some("dgate; hit"),
+                is_gone,
+                "{place} {request}"
+            );
+            assert_eq!(
+                reply.header("cache-tag").or(reply.header("surrogate-key")),
+                None
+            );
+        }
+    }
+    for (place, status) in [
+        ("none", 404),
+        ("default/none", 404),
+        ("default?tag=", 422),
+        ("default?path=shop", 422),
+        ("default?url=/", 400),
+    ] {
+        assert_eq!(
+            site.gateway
+                .admin("DELETE", &format!("/api/v1/cache/{place}"), None)
+                .await
+                .status,
+            status,
+            "{place}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_purge_reaches_every_node() {
+    let (upstream, ports) = (obedient(), [(); 2].map(|()| Reserved::any()));
+    let addresses = ports.each_ref().map(Reserved::addr);
+    let resources = bundle(
+        upstream.url(),
+        json!([{"name": "cache", "config": {"ttl": "1h"}}]),
+    );
+    let nodes = addresses.map(|address| {
+        let cluster = json!({"listen": address, "secret": "a secret of the test cluster", "expect": 2, "seeds": addresses});
+        Process::start(json!({"storage": {}, "cluster": cluster, "resources": resources}))
+    });
+    let is_hit = async |node: &Process, path| {
+        get(node.addr(), path).await.header("cache-status") == Some("dgate; hit")
+    };
+    for node in &nodes {
+        poll_until(2 * DEADLINE, "hits", async || {
+            is_hit(node, "/a").await && is_hit(node, "/b").await
+        })
+        .await;
+    }
+    let admin = format!("http://{}", nodes[0].admin_addr());
+    let done = nodes[0].place().run(&[
+        "cache",
+        "purge",
+        "default/all",
+        "--path",
+        "/a",
+        "--admin",
+        &admin,
+    ]);
+    assert!(
+        (done.stdout.clone() + &done.stderr).contains("removed on this node: 1"),
+        "{done:?}"
+    );
+    poll_until(DEADLINE, "the purge", async || {
+        !is_hit(&nodes[1], "/a").await
+    })
+    .await;
+    assert!(is_hit(&nodes[1], "/b").await);
+}

@@ -1,0 +1,220 @@
+//! What the cache stores, how it confirms it, and how it answers conditions and ranges.
+
+use super::{Site, metrics};
+use crate::tables::{diagnoses, send};
+use dgate_tests::client::{DEADLINE, poll_until};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_hit_has_an_age_that_includes_that_of_the_upstream() {
+    let site = Site::with(json!(["cache"]));
+    site.responds(json!([
+        ["GET /a\nSay-Cache-Control: max-age=600\nSay-Age: 100", 200, {"cache-status": "dgate; fwd=miss; stored"}],
+        ["GET /a", 200, {"body": "1", "cache-status": "dgate; hit", "cache-control": "max-age=600"}],
+        ["GET /a?x", 200, {"body": "2", "age": null}],
+        ["GET /old\nSay-Cache-Control: max-age=600\nSay-Age: 600", 200],
+        ["GET /old", 200, {"body": "4", "cache-status": "dgate; fwd=stale"}],
+    ])).await;
+    let age: u64 = send(&site.gateway, "GET /a")
+        .await
+        .header("age")
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!((100..600).contains(&age));
+    assert!(metrics(&site.gateway).await.contains(
+        "dgate_cache_requests_total{namespace=\"default\",place=\"route/all\",result=\"hit\"}"
+    ));
+}
+
+#[tokio::test]
+async fn the_configured_lifetime_applies_only_where_the_upstream_names_none() {
+    let site = Site::with(
+        json!([{"name": "cache", "config": {"ttl": "1h", "ttl_by_status": {"404": "1m", "400-499": "0s"}, "max_body": 100}}]),
+    );
+    for (at, (headers, is_stored)) in [
+        ("Status: 200", true),
+        ("Status: 404", true),
+        ("Status: 403", false),
+        ("Status: 500", false),
+        ("Status: 302", false),
+        ("Status: 302\nSay-Cache-Control: max-age=60", true),
+        ("Say-Cache-Control: no-cache\nSay-ETag: \"1\"", false),
+        ("Say-Cache-Control: max-age=0", false),
+        ("Say-Cache-Control: max-age=60; private", false),
+        ("Say-Cache-Control: x=\"a, no-store\", MAX-AGE=60", true),
+        (
+            "Say-Cache-Control: no-store\nSay-CDN-Cache-Control: max-age=60",
+            true,
+        ),
+        ("Say-Pragma: no-cache", false),
+        ("Say-Expires: 0", false),
+        ("Say-Vary: Accept, *", false),
+        ("Say-Content-Type: text/event-stream", false),
+        ("Size: 100", true),
+        ("Size: 101", false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let first = send(&site.gateway, &format!("GET /{at}\n{headers}")).await;
+        let second = send(&site.gateway, &format!("GET /{at}")).await;
+        assert_eq!(first.body == second.body, is_stored, "{headers}");
+    }
+}
+
+#[tokio::test]
+async fn each_variant_has_its_own_response() {
+    let site =
+        Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "vary_headers": ["x-plan"]}}]));
+    site.responds(json!([
+        ["GET /\nService: a\nSay-Vary: Service", 200, {"body": "1"}],
+        ["GET /\nService: b\nSay-Vary: Service", 200, {"body": "2"}],
+        ["GET /\nSay-Vary: Service", 200, {"body": "3"}],
+        ["GET /\nService: \nSay-Vary: Service", 200, {"body": "4"}],
+        ["GET /\nService: a\nX-Plan: pro\nSay-Vary: Service", 200, {"body": "5"}],
+        ["GET /\nService: a", 200, {"body": "1"}],
+        ["GET /\nService: b", 200, {"body": "2"}],
+        ["POST /\nStatus: 403", 403],
+        ["GET /", 200, {"body": "3"}],
+        ["POST /other\nStatus: 303\nSay-Location: /", 303],
+        ["GET /\nService: b", 200, {"body": "8"}],
+    ]))
+    .await;
+}
+
+#[tokio::test]
+async fn a_confirmed_response_is_whole_for_a_client_without_conditions() {
+    let site = Site::with(json!(["cache"]));
+    let stored = "Say-Cache-Control: max-age=0, must-revalidate\nSay-ETag: \"1\"\nSay-Content-Encoding: own\nSize: 5";
+    site.responds(json!([
+        [format!("GET /\n{stored}"), 200],
+        ["GET /\nStatus: 304\nSay-X-New: 1", 200, {"body": "1abcd", "content-length": "5", "content-encoding": "own", "x-new": "1",
+            "cache-status": "dgate; fwd=stale; fwd-status=304"}],
+        ["GET /\nStatus: 304\nRange: bytes=1-2", 206, {"body": "ab", "content-range": "bytes 1-2/5"}],
+        ["GET /\nStatus: 304\nIf-None-Match: \"0\"", 200, {"body": "1abcd"}],
+        ["GET /\nStatus: 304\nIf-None-Match: W/\"1\"\nSay-Cache-Control: max-age=600", 304],
+        ["GET /", 200, {"body": "1abcd", "cache-status": "dgate; hit"}],
+        ["GET /\nCache-Control: no-cache\nRange: bytes=0-0\nStatus: 404", 404, {"body": "6"}],
+        ["GET /", 200, {"body": "7"}],
+        ["GET /\nCache-Control: only-if-cached", 504, {"code": "not_cached"}],
+    ])).await;
+    assert_eq!(
+        site.upstream.requests()[3].header("if-none-match"),
+        Some("\"1\"")
+    );
+}
+
+#[tokio::test]
+async fn ranges_come_from_the_stored_response() {
+    let site = Site::with(json!(["cache"]));
+    site.responds(json!([
+        ["GET /\nSay-Cache-Control: max-age=600\nSay-ETag: \"1\"\nSize: 5", 200],
+        ["GET /\nRange: bytes=-2", 206, {"body": "cd", "content-range": "bytes 3-4/5"}],
+        ["GET /\nRange: bytes=-99", 206, {"body": "1abcd"}],
+        ["GET /\nRange: bytes=4-99999999999999999999999", 206, {"body": "d"}],
+        ["GET /\nRange: bytes=5-", 416, {"content-range": "bytes */5", "cache-control": null}],
+        ["GET /\nRange: bytes=3-1", 200],
+        ["GET /\nRange: bytes=0-0,2-2", 200, {"body": "1abcd"}],
+        ["GET /\nRange: bytes=0-0\nIf-Range: \"1\"", 206, {"body": "1"}],
+        ["GET /\nRange: bytes=0-0\nIf-Range: \"2\"", 200, {"body": "1abcd"}],
+    ]))
+    .await;
+    assert_eq!(site.upstream.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn an_expired_response_is_served_only_where_that_is_allowed() {
+    let site = Site::with(json!([{"name": "cache", "config": {"stale_if_error": "1h"}}]));
+    let expired = |more: &str| format!("Say-Age: 60\nSay-Cache-Control: max-age=60{more}");
+    site.responds(json!([
+        [format!("GET /a\n{}", expired("")), 200],
+        ["GET /a\nStatus: 500", 200, {"body": "1", "cache-status": "dgate; fwd=stale; fwd-status=500"}],
+        ["GET /a", 200, {"body": "3"}],
+        [format!("GET /b\n{}", expired(", must-revalidate")), 200],
+        ["GET /b\nStatus: 500", 500],
+        [format!("GET /c\n{}", expired(", stale-while-revalidate=600")), 200],
+        ["GET /c\nSay-Cache-Control: max-age=600", 200, {"body": "6"}],
+    ])).await;
+    poll_until(DEADLINE, "the new response", async || {
+        send(&site.gateway, "GET /c").await.text() == "7"
+    })
+    .await;
+    assert_eq!(site.upstream.requests().len(), 7);
+}
+
+#[tokio::test]
+async fn wrong_settings_name_their_field() {
+    diagnoses(
+        "cache",
+        json!([
+            [{"methods": ["GET", "POST"]}, "/methods", "other methods are not stored"],
+            [{"ttl_by_status": {"4xx": "1m"}}, "/ttl_by_status", "`500-599`"],
+            [{"vary_headers": ["a b"]}, "/vary_headers/0", "name of a header"],
+            [{"max_size": 64}, "/max_size", "64KiB"],
+        ]),
+    )
+    .await;
+    let site = Site::with(json!([]));
+    let route = json!({"paths": ["/x"], "plugins": ["cache"]});
+    let reply = site
+        .gateway
+        .admin("PUT", "/api/v1/route/default/x", Some(route))
+        .await;
+    assert!(
+        reply.text().contains("the route needs a service"),
+        "{}",
+        reply.text()
+    );
+}
+
+#[tokio::test]
+async fn the_store_keeps_its_size() {
+    let site = Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "max_size": "64KiB"}}]));
+    for at in 0..60 {
+        send(&site.gateway, &format!("GET /{at}\nSize: 4000")).await;
+    }
+    let purged = site
+        .gateway
+        .admin("DELETE", "/api/v1/cache/default", None)
+        .await
+        .json();
+    assert!(
+        (8..16).contains(&purged["purged"].as_u64().unwrap()),
+        "{purged}"
+    );
+}
+
+#[tokio::test]
+async fn variants_of_known_urls_count_for_the_size() {
+    let site = Site::with(json!([{"name": "cache", "config": {"ttl": "1h", "max_size": "64KiB"}}]));
+    for (size, at) in [1, 4000, 4001]
+        .into_iter()
+        .flat_map(|size| (0..20).map(move |at| (size, at)))
+    {
+        send(
+            &site.gateway,
+            &format!("GET /{at}\nSize: {size}\nSay-Vary: Size"),
+        )
+        .await;
+    }
+    let text = metrics(&site.gateway).await;
+    let line = text
+        .lines()
+        .find(|line| line.starts_with("dgate_cache_size_bytes{"))
+        .unwrap();
+    assert!(
+        line.rsplit(' ').next().unwrap().parse::<u64>().unwrap() <= 64 << 10,
+        "{line}"
+    );
+}
+
+#[tokio::test]
+async fn an_encoded_response_varies_even_if_the_upstream_does_not_say_so() {
+    Site::with(json!([{"name": "cache", "config": {"ttl": "1h"}}]))
+        .responds(json!([
+            ["GET /\nAccept-Encoding: gzip\nSay-Content-Encoding: gzip", 200],
+            ["GET /", 200, {"body": "2", "content-encoding": null}],
+        ]))
+        .await;
+}

@@ -1,0 +1,253 @@
+//! Tests of `compress`, alone and with `cache`.
+
+use super::{Site, bundle, obedient};
+use crate::tables::{diagnoses, send};
+use dgate_tests::client::{Conn, Reply};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::RawUpstream;
+use serde_json::json;
+use std::io::Read;
+
+const TEXT: &str = "Say-Content-Type: text/plain; charset=utf-8\nSize: 5000";
+
+fn decoder<'a>(encoding: &str, bytes: &'a [u8]) -> Box<dyn Read + 'a> {
+    match encoding {
+        "br" => Box::new(brotli::Decompressor::new(bytes, 4096)),
+        "gzip" => Box::new(flate2::read::GzDecoder::new(bytes)),
+        _ => {
+            let mut decoder = zstd::Decoder::new(bytes).unwrap();
+            // The limit of browsers.
+            decoder.window_log_max(23).unwrap();
+            Box::new(decoder)
+        }
+    }
+}
+
+fn decoded(reply: &Reply) -> String {
+    std::io::read_to_string(decoder(
+        reply.header("content-encoding").unwrap(),
+        &reply.body,
+    ))
+    .unwrap()
+}
+
+#[tokio::test]
+async fn the_client_chooses_the_encoding() {
+    let site = Site::with(json!(["compress"]));
+    for (accepted, encoding) in [
+        ("gzip, deflate, br, zstd", Some("br")),
+        ("GZIP", Some("gzip")),
+        ("x-gzip", Some("gzip")),
+        ("br;q=0.1, gzip ; q=0.9", Some("gzip")),
+        ("*, br;q=0", Some("zstd")),
+        ("gzip;q=0.5, identity", None),
+        ("gzip;q=oops, deflate", None),
+        ("", None),
+    ] {
+        let reply = send(
+            &site.gateway,
+            &format!("GET /\nAccept-Encoding: {accepted}\n{TEXT}"),
+        )
+        .await;
+        assert_eq!(
+            (reply.header("content-encoding"), reply.header("vary")),
+            (encoding, Some("Accept-Encoding")),
+            "{accepted}"
+        );
+    }
+    site.responds(json!([[format!("GET /\n{TEXT}"), 200, {"content-encoding": null}]]))
+        .await;
+}
+
+#[tokio::test]
+async fn every_size_and_status_arrives_unchanged() {
+    let site = Site::with(json!(["compress"]));
+    for encoding in ["br", "zstd", "gzip"] {
+        for (size, status) in [(1024, 401), (40_000, 200), (70_000, 404), (1_500_000, 200)] {
+            let request = format!(
+                "GET /\nAccept-Encoding: {encoding}\nSay-Content-Type: application/problem+json\nSize: {size}\nStatus: {status}"
+            );
+            let reply = send(&site.gateway, &request).await;
+            let mut plain = reply.header("n").unwrap().to_owned();
+            plain.extend(('a'..='z').cycle().take(size - plain.len()));
+            assert!(
+                reply.status == status && reply.body.len() < size / 5 && decoded(&reply) == plain,
+                "{request}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn headers_describe_what_is_sent() {
+    let site = Site::with(json!(["compress"]));
+    let get = |more: &str| {
+        format!("GET /\nAccept-Encoding: gzip\nSay-ETag: \"1\"\nSay-Accept-Ranges: bytes\n{more}")
+    };
+    let kept = json!({"content-encoding": null, "etag": "\"1\"", "accept-ranges": "bytes"});
+    site.responds(json!([
+        [get(TEXT), 200, {"content-encoding": "gzip", "etag": "W/\"1\"", "accept-ranges": null}],
+        [get(&format!("{TEXT}\nSay-Vary: Origin")), 200, {"vary": "Origin, Accept-Encoding"}],
+        [get(&format!("{TEXT}\nSay-Vary: accept-encoding, Origin")), 200, {"vary": "accept-encoding, Origin"}],
+        [get(&format!("{TEXT}\nSay-Content-Encoding: br")), 200, {"content-encoding": "br", "content-length": "5000"}],
+        [get(&format!("{TEXT}\nSay-Cache-Control: no-transform")), 200, kept],
+        [get(&format!("{TEXT}\nStatus: 206\nSay-Content-Range: bytes 0-4999/9000")), 206, {"content-encoding": null, "vary": "Accept-Encoding"}],
+        [get("Say-Content-Type: text/plain\nSize: 1023"), 200, kept],
+        [get("Say-Content-Type: video/mp4\nSize: 5000"), 200, {"content-length": "5000", "accept-ranges": "bytes", "vary": null}],
+        [get("Status: 304\nIf-None-Match: W/\"1\""), 304, {"etag": "W/\"1\"", "vary": "Accept-Encoding", "content-encoding": null}],
+        [get("Status: 304\nIf-None-Match: \"1\""), 304, {"etag": "\"1\""}],
+        ["PUT /\nIf-Match: W/\"1\"", 200],
+        ["PUT /\nIf-Match: W/\"1\"\nAccept-Encoding: gzip", 200],
+    ])).await;
+    let tags: Vec<_> = site
+        .upstream
+        .requests()
+        .iter()
+        .filter_map(|req| req.headers.get("if-match").cloned())
+        .collect();
+    assert_eq!(tags, ["W/\"1\"", "\"1\""]);
+    let mut conn = Conn::open(site.gateway.addr()).await;
+    conn.send("HEAD / HTTP/1.1\r\nHost: a\r\nAccept-Encoding: gzip\r\nSay-Content-Type: text/html\r\nSize: 5000\r\n\r\n").await;
+    let head = conn.read_response_to("HEAD").await;
+    assert_eq!(
+        (
+            head.header("content-encoding"),
+            head.header("content-length")
+        ),
+        (Some("gzip"), None)
+    );
+}
+
+/// A gateway for all types, whose upstream sends this and then waits.
+async fn pausing(
+    media: &'static str,
+    chunks: &'static str,
+    encoding: &str,
+) -> (Conn, (TestGateway, RawUpstream)) {
+    let upstream = RawUpstream::start(move |mut conn| async move {
+        conn.read_head().await?;
+        conn.write(format!("HTTP/1.1 200 OK\r\nContent-Type: {media}\r\nTrailer: x-sum\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}")).await?;
+        conn.hold().await
+    });
+    let plugin =
+        json!([{"name": "compress", "config": {"content_types": ["*/*"], "min_bytes": 3}}]);
+    let gateway = TestGateway::start(bundle(upstream.url(), plugin));
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(format!(
+        "GET / HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nAccept-Encoding: {encoding}\r\n\r\n"
+    ))
+    .await;
+    (conn, (gateway, upstream))
+}
+
+#[tokio::test]
+async fn a_stream_can_be_decoded_during_its_pause() {
+    for encoding in ["br", "zstd", "gzip"] {
+        let (mut conn, _servers) =
+            pausing("application/x-ndjson", "5\r\nhello\r\n", encoding).await;
+        assert_eq!(
+            conn.read_head().await.header("content-encoding"),
+            Some(encoding)
+        );
+        let mut line = Vec::new();
+        while !line.ends_with(b"\r\n") {
+            line.extend(conn.read_exact(1).await);
+        }
+        let chunk = conn
+            .read_exact(usize::from_str_radix(str::from_utf8(&line).unwrap().trim(), 16).unwrap())
+            .await;
+        let mut start = [0; 5];
+        decoder(encoding, &chunk).read_exact(&mut start).unwrap();
+        assert_eq!(&start, b"hello");
+    }
+    for media in ["text/event-stream", "application/grpc+proto"] {
+        let (mut conn, _servers) = pausing(media, "", "gzip").await;
+        assert_eq!(conn.read_head().await.header("content-encoding"), None);
+    }
+}
+
+#[tokio::test]
+async fn trailers_and_errors_follow_the_data() {
+    let (mut conn, _servers) =
+        pausing("text/plain", "5\r\nhello\r\n0\r\nx-sum: 1\r\n\r\n", "gzip").await;
+    let reply = conn.read_response().await;
+    assert_eq!(
+        (decoded(&reply), reply.trailers.len()),
+        ("hello".to_owned(), 1)
+    );
+    let (mut conn, _servers) = pausing("text/plain", "5\r\nhello\r\nbroken\r\n", "gzip").await;
+    assert!(
+        conn.try_response()
+            .await
+            .ok()
+            .is_none_or(|reply| reply.status == 502)
+    );
+}
+
+#[tokio::test]
+async fn plugins_see_the_plain_body_and_a_route_can_turn_compression_off() {
+    let upstream = obedient();
+    let mut bundle = bundle(
+        upstream.url(),
+        json!([{"name": "compress", "config": {"encodings": []}}]),
+    );
+    bundle["namespaces"][0]["plugins"] = json!(["compress"]);
+    let text = json!({"text": "hello ".repeat(500)});
+    let mock = json!({"name": "mock", "config": {"body": text.to_string(), "headers": {"content-type": "application/json"}}});
+    let transform =
+        json!({"name": "response-transform", "config": {"add": {"json": {"/more": 1}}}});
+    bundle["routes"].as_array_mut().unwrap().push(
+        json!({"name": "json", "paths": ["/json"], "plugins": [transform, "compress", mock]}),
+    );
+    let gateway = TestGateway::start(bundle);
+    assert!(
+        decoded(&send(&gateway, "GET /json\nAccept-Encoding: br").await).contains("\"more\":1")
+    );
+    assert_eq!(
+        send(&gateway, &format!("GET /\nAccept-Encoding: br\n{TEXT}"))
+            .await
+            .header("content-encoding"),
+        None
+    );
+}
+
+#[tokio::test]
+async fn a_cached_response_serves_all_encodings() {
+    for order in [["cache", "compress"], ["compress", "cache"]] {
+        let site = Site::with(json!(order));
+        for encoding in ["gzip", "br", "zstd"].repeat(2) {
+            let stored = "Say-Cache-Control: max-age=600\nSay-Vary: Accept-Encoding\nSay-Content-Type: text/html\nSize: 300000";
+            let reply = send(
+                &site.gateway,
+                &format!("GET /\nAccept-Encoding: {encoding}\n{stored}"),
+            )
+            .await;
+            assert_eq!(decoded(&reply).len(), 300_000);
+        }
+        site.responds(
+            json!([["GET /\nAccept-Encoding: gzip\nRange: bytes=0-2", 206, {"body": "1ab"}]]),
+        )
+        .await;
+        // Only a body that is compressed as a whole has a length.
+        assert!(
+            send(&site.gateway, "GET /\nAccept-Encoding: br")
+                .await
+                .header("content-length")
+                .is_some()
+        );
+        let requests = site.upstream.requests();
+        assert_eq!(
+            (requests.len(), requests[0].header("accept-encoding")),
+            (1, Some("identity"))
+        );
+    }
+}
+
+#[tokio::test]
+async fn wrong_settings_name_their_field() {
+    diagnoses("compress", json!([
+        [{"encodings": ["deflate"]}, "/encodings/0", "gzip"],
+        [{"levels": {"br": 11}}, "/levels/br", "from 1 to 6"],
+        [{"content_types": ["text/html; charset=utf-8"]}, "/content_types/0", "without parameters"],
+    ])).await;
+}

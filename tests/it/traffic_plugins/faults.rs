@@ -1,0 +1,69 @@
+//! Tests of `fault-injection`.
+
+use super::{Site, metrics};
+use crate::tables::{diagnoses, send};
+use dgate_core::{Body, Exchange, ModuleLayer, Pipeline, Plugin, Request, Setup};
+use dgate_plugin_fault_injection::FaultInjection;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[tokio::test]
+async fn an_abort_is_a_usual_error_that_reaches_no_upstream() {
+    let site =
+        Site::with(json!([{"name": "fault-injection", "config": {"abort": {"status": 502}}}]));
+    site.responds(json!([["GET /", 502, {"code": "fault_injected", "content-type": "application/problem+json"}]])).await;
+    assert!(
+        site.upstream.requests().is_empty()
+            && metrics(&site.gateway).await.contains("status=\"5xx\"} 1")
+    );
+    let delay =
+        json!({"plugins": [{"name": "fault-injection", "config": {"delay": {"duration": "1ms"}}}]});
+    site.gateway
+        .admin("PATCH", "/api/v1/route/default/all", Some(delay))
+        .await;
+    assert_eq!(send(&site.gateway, "GET /").await.status, 200);
+}
+
+/// The number of aborts in 10,000 requests, and their time on a paused clock.
+async fn run(config: Value) -> (usize, Duration) {
+    let plugin =
+        FaultInjection::new(serde_json::from_value(config).unwrap(), &Setup::default()).unwrap();
+    let stack = Pipeline::handler(|_: Exchange| async {}).layer(ModuleLayer::plugin(plugin));
+    let (mut aborts, begun) = (0, Instant::now());
+    fastrand::seed(7);
+    for _ in 0..10_000 {
+        aborts += usize::from(stack.answer(Request::new(Body::empty())).await.is_err());
+    }
+    (aborts, begun.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn percentages_go_from_0_to_100_with_fractions() {
+    for (percentage, expected) in [
+        (0.0, 0..1),
+        (0.5, 25..80),
+        (25.0, 2300..2700),
+        (100.0, 10_000..10_001),
+    ] {
+        let (aborts, _) = run(json!({"abort": {"status": 503, "percentage": percentage}})).await;
+        assert!(expected.contains(&aborts), "{percentage}: {aborts}");
+    }
+    let (_, time) =
+        run(json!({"abort": {"status": 503, "percentage": 50}, "delay": {"duration": "1s"}})).await;
+    assert_eq!(time.as_secs() / 100, 100);
+}
+
+#[tokio::test]
+async fn wrong_settings_name_their_field() {
+    diagnoses(
+        "fault-injection",
+        json!([
+            [{}, "", "`abort`, `delay` or both"],
+            [{"abort": {"status": 204}}, "/abort/status", "400"],
+            [{"abort": {"status": 503, "percentage": 101}}, "/abort/percentage", "100"],
+            [{"delay": {"duration": "1h"}}, "/delay/duration", "10m"],
+        ]),
+    )
+    .await;
+}

@@ -1,0 +1,171 @@
+//! Tests of `mirror`.
+
+use super::{bundle, metrics};
+use crate::tables::{diagnoses, responds, send};
+use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::{ClosedPort, RawUpstream, RecordedRequest, TestUpstream};
+use serde_json::{Value, json};
+
+fn mirrored(main: &TestUpstream, mirror: String, mut config: Value) -> Value {
+    config["service"] = "copy".into();
+    let changes =
+        json!({"name": "request-transform", "config": {"add": {"headers": {"x-added": "1"}}}});
+    let mut bundle = bundle(
+        main.url(),
+        json!([{"name": "mirror", "config": config}, changes]),
+    );
+    bundle["services"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "copy", "urls": [mirror]}));
+    bundle
+}
+
+async fn copy_of(mirror: &TestUpstream, path: &str) -> RecordedRequest {
+    let find = || mirror.requests().into_iter().find(|req| req.uri == path);
+    poll_until(DEADLINE, path, async || find().is_some()).await;
+    find().unwrap()
+}
+
+#[tokio::test]
+async fn the_copy_is_what_the_upstream_gets() {
+    let (main, mirror) = (TestUpstream::echo(), TestUpstream::echo());
+    let mut bundle = mirrored(&main, mirror.url(), json!({"max_body": "2MiB"}));
+    (
+        bundle["routes"][0]["paths"],
+        bundle["routes"][0]["strip_path"],
+    ) = (json!(["/api/**"]), true.into());
+    let (gateway, large) = (TestGateway::start(bundle), "x".repeat(1_500_000));
+    send(&gateway, "GET /api/empty?a=1").await;
+    send(&gateway, &format!("POST /api/large\n\n{large}")).await;
+    for (path, chunks) in [("chunks", "2\r\nab\r\n1\r\nc\r\n"), ("no-chunks", "")] {
+        ask(gateway.addr(), format!("PUT /api/{path} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n")).await;
+    }
+    for original in main.requests() {
+        let copy = copy_of(&mirror, &original.uri.to_string()).await;
+        assert_eq!(
+            (&copy.method, &copy.body),
+            (&original.method, &original.body)
+        );
+        assert_eq!(
+            [
+                copy.header("x-added"),
+                copy.header("x-dgate-shadow"),
+                original.header("x-dgate-shadow")
+            ],
+            [Some("1"), Some("mirror"), None]
+        );
+        assert_eq!(
+            [
+                copy.header("host").unwrap(),
+                original.header("host").unwrap()
+            ],
+            [mirror.addr(), main.addr()].map(|at| at.to_string())
+        );
+    }
+    assert_eq!(
+        (main.requests().len(), main.requests()[1].body.len()),
+        (4, large.len())
+    );
+}
+
+#[tokio::test]
+async fn no_part_of_a_body_is_copied() {
+    let (main, mirror) = (TestUpstream::echo(), TestUpstream::echo());
+    let gateway = TestGateway::start(mirrored(&main, mirror.url(), json!({"max_body": 4})));
+    send(&gateway, "POST /declared\n\n12345").await;
+    ask(gateway.addr(), "POST /chunks HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n123\r\n2\r\n45\r\n0\r\n\r\n").await;
+    assert!(main.requests().iter().all(|req| req.body == "12345"));
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send("POST /broken HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n12")
+        .await;
+    conn.finish().await;
+    conn.read_to_close().await;
+    send(&gateway, "POST /fits\n\n1234").await;
+    copy_of(&mirror, "/fits").await;
+    assert_eq!(mirror.requests().len(), 1);
+    gateway
+        .apply(mirrored(
+            &main,
+            mirror.url(),
+            json!({"max_body": 4, "without_body": true}),
+        ))
+        .await;
+    send(&gateway, "POST /head\n\n12345").await;
+    assert_eq!(
+        (
+            copy_of(&mirror, "/head").await.body.len(),
+            main.requests().pop().unwrap().body.len()
+        ),
+        (0, 5)
+    );
+}
+
+#[tokio::test]
+async fn a_mirror_that_is_down_or_silent_changes_nothing() {
+    let (main, closed, silent) = (
+        TestUpstream::named("main"),
+        ClosedPort::new(),
+        RawUpstream::silent(),
+    );
+    for mirror in [format!("http://{}", closed.addr()), silent.url()] {
+        let gateway = TestGateway::start(mirrored(&main, mirror.clone(), json!({})));
+        let mut conn = Conn::open(gateway.addr()).await;
+        for _ in 0..300 {
+            conn.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+            assert_eq!(conn.read_response().await.status, 200);
+        }
+        let result = if mirror == silent.url() {
+            "busy"
+        } else {
+            "failed"
+        };
+        poll_until(DEADLINE, result, async || {
+            let series = format!("result=\"{result}\",service=\"copy\"");
+            metrics(&gateway)
+                .await
+                .lines()
+                .any(|line| line.contains(&series) && !line.ends_with(" 0"))
+        })
+        .await;
+    }
+    assert_eq!(main.requests().len(), 600);
+}
+
+#[tokio::test]
+async fn only_admitted_requests_are_copied_and_only_while_it_is_listed() {
+    let (main, mirror) = (TestUpstream::echo(), TestUpstream::echo());
+    let mut bundle = mirrored(&main, mirror.url(), json!({}));
+    bundle["routes"][0]["plugins"][1] = "csrf".into();
+    let gateway = TestGateway::start(bundle);
+    responds(
+        &gateway,
+        json!([
+            ["POST /refused\nSec-Fetch-Site: cross-site", 403],
+            ["GET /first", 200]
+        ]),
+    )
+    .await;
+    assert_eq!(
+        gateway
+            .admin("DELETE", "/api/v1/service/default/copy", None)
+            .await
+            .status,
+        409
+    );
+    gateway
+        .apply(mirrored(&main, mirror.url(), json!({"ratio": 0})))
+        .await;
+    send(&gateway, "GET /none").await;
+    gateway
+        .apply(mirrored(&main, mirror.url(), json!({})))
+        .await;
+    send(&gateway, "GET /last").await;
+    let _ = (
+        copy_of(&mirror, "/first").await,
+        copy_of(&mirror, "/last").await,
+    );
+    assert_eq!(mirror.requests().len(), 2);
+    diagnoses("mirror", json!([[{"service": "none"}, "/service", "does not exist"], [{"service": "svc", "ratio": 50}, "/ratio", "1"]])).await;
+}

@@ -1,0 +1,161 @@
+//! Tests of `traffic-split`.
+
+use super::{bundle, obedient};
+use crate::tables::{diagnoses, send};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::{ClosedPort, TestUpstream};
+use serde_json::{Value, json};
+
+/// The services `svc` and `next`.
+fn split(upstreams: &[TestUpstream; 2], config: Value) -> Value {
+    let mut bundle = bundle(
+        upstreams[0].url(),
+        json!([{"name": "traffic-split", "config": config}]),
+    );
+    bundle["services"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "next", "urls": [upstreams[1].url()]}));
+    bundle
+}
+
+fn weights(old: u32, new: u32) -> Value {
+    json!({"rules": [{"backends": [{"service": "svc", "weight": old}, {"service": "next", "weight": new}]}], "sticky": {"by": "header:x-user"}})
+}
+
+async fn goes_to_next(gateway: &TestGateway, next: &TestUpstream, request: &str) -> bool {
+    let before = next.requests().len();
+    assert_eq!(send(gateway, request).await.status, 200);
+    next.requests().len() > before
+}
+
+#[tokio::test]
+async fn clients_follow_the_weights_and_move_only_towards_a_growing_one() {
+    let upstreams = [obedient(), obedient()];
+    let (gateway, mut earlier) = (TestGateway::start(json!({})), Vec::new());
+    for (old, new, expected) in [
+        (100, 0, 0..1),
+        (80, 20, 25..56),
+        (60, 60, 80..121),
+        (u32::MAX, u32::MAX, 80..121),
+        (0, 1, 200..201),
+    ] {
+        gateway.apply(split(&upstreams, weights(old, new))).await;
+        let mut users = Vec::new();
+        for user in 0..200 {
+            if goes_to_next(&gateway, &upstreams[1], &format!("GET /\nX-User: {user}")).await {
+                users.push(user);
+            }
+        }
+        assert!(
+            expected.contains(&users.len()) && earlier.iter().all(|user| users.contains(user)),
+            "{old}:{new} {users:?}"
+        );
+        earlier = users;
+    }
+}
+
+#[tokio::test]
+async fn a_cookie_keeps_a_client_on_its_service() {
+    let (upstreams, mut config) = ([obedient(), obedient()], weights(1, 1));
+    config["sticky"]["by"] = "cookie:id".into();
+    let gateway = TestGateway::start(split(&upstreams, config));
+    for user in 0..20 {
+        let with = async |more| {
+            goes_to_next(
+                &gateway,
+                &upstreams[1],
+                &format!("GET /\nCookie: other_id={more}; id={user}"),
+            )
+            .await
+        };
+        assert_eq!(with(1).await, with(2).await);
+    }
+    assert!(
+        upstreams
+            .iter()
+            .all(|upstream| !upstream.requests().is_empty())
+    );
+}
+
+#[tokio::test]
+async fn the_first_matching_rule_decides_and_only_on_its_route() {
+    let upstreams = [obedient(), obedient()];
+    let rule = |conditions, service: &str| json!({"match": conditions, "backends": [{"service": service}]});
+    let rules = [
+        rule(json!({"query": {"old": "//"}}), "svc"),
+        rule(json!({"headers": {"X-Beta": "/^(1|yes)$/"}}), "next"),
+    ];
+    let mut bundle = split(&upstreams, json!({"rules": rules}));
+    bundle["routes"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "plain", "paths": ["/plain"], "service": "svc"}));
+    let gateway = TestGateway::start(bundle);
+    for (request, is_next) in [
+        ("GET /\nX-Beta: yes", true),
+        ("GET /", false),
+        ("GET /?old\nX-Beta: 1", false),
+        ("GET /plain\nX-Beta: 1", false),
+    ]
+    .repeat(2)
+    {
+        assert_eq!(
+            goes_to_next(&gateway, &upstreams[1], request).await,
+            is_next,
+            "{request}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_chosen_service_has_its_own_settings_and_those_of_the_route() {
+    let (upstreams, closed) = ([obedient(), obedient()], ClosedPort::new());
+    let (mut bundle, down) = (
+        split(&upstreams, weights(0, 1)),
+        format!("http://{}", closed.addr()),
+    );
+    bundle["services"] = json!([{"name": "svc", "urls": [down]}, {"name": "next", "urls": [upstreams[1].url() + "/v2"], "preserve_host": true}]);
+    (
+        bundle["routes"][0]["paths"],
+        bundle["routes"][0]["strip_path"],
+    ) = (json!(["/api/**"]), true.into());
+    assert_eq!(
+        send(&TestGateway::start(bundle), "GET /api/a").await.status,
+        200
+    );
+    let seen = upstreams[1].requests().pop().unwrap();
+    assert_eq!(
+        (seen.path(), seen.header("host")),
+        ("/v2/a", Some("a.test"))
+    );
+}
+
+#[tokio::test]
+async fn a_cache_in_front_keeps_the_services_apart() {
+    let upstreams = [TestUpstream::named("old"), TestUpstream::named("new")];
+    let mut bundle = split(&upstreams, weights(1, 1));
+    bundle["namespaces"][0]["plugins"] = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
+    let gateway = TestGateway::start(bundle);
+    for user in 0..20 {
+        send(&gateway, &format!("GET /\nX-User: {user}")).await;
+    }
+    assert_eq!(
+        upstreams
+            .each_ref()
+            .map(|upstream| upstream.requests().len()),
+        [1, 1]
+    );
+}
+
+#[tokio::test]
+async fn wrong_settings_name_their_field() {
+    let own = json!([{"service": "svc"}]);
+    diagnoses("traffic-split", json!([
+        [{"rules": [{"backends": [{"service": "none"}]}]}, "/rules/0/backends/0/service", "does not exist"],
+        [{"rules": [{"backends": [{"service": "svc", "weight": 0}]}]}, "/rules/0/backends", "above 0"],
+        [{"rules": [{"backends": own, "match": {"headers": {"a": "/(/"}}}]}, "/rules/0/match", "headers.a: column 2"],
+        [{"rules": [{"backends": own}], "sticky": {"by": "route"}}, "/sticky/by", "client_ip"],
+        [{"rules": [{"backends": own}, {"backends": own}]}, null, "never applies"],
+    ])).await;
+}

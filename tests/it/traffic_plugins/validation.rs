@@ -1,0 +1,149 @@
+//! Tests of `body-validation`.
+
+use super::{Site, bundle, obedient};
+use crate::tables::{diagnoses, responds, send};
+use dgate_tests::client::ask;
+use dgate_tests::gateway::TestGateway;
+use serde_json::{Value, json};
+
+const POST: &str = "POST /\nContent-Type: application/json";
+
+fn plugins() -> Value {
+    let properties = json!({"name": {"type": "string", "pattern": "^[^\"\\\\]+$"}, "note": {"type": ["string", "null"]}, "mail": {"format": "email"}});
+    json!([{"name": "body-validation", "config": {"body_schema": {"type": "object", "required": ["name"], "properties": properties}}}])
+}
+
+#[tokio::test]
+async fn only_bodies_that_match_reach_the_upstream() {
+    let (site, valid) = (Site::with(plugins()), r#"{ "name":"ann", "note": null }"#);
+    site.responds(json!([
+        ["GET /", 200],
+        ["DELETE /", 200],
+        [format!("{POST}; charset=\"UTF-8\"\n\n{valid}"), 200],
+        [format!("PATCH /\nContent-Type: application/merge-patch+json\n\n{valid}"), 200],
+        [format!("{POST}\n\n{{\"name\": null}}"), 422, {"code": "invalid_body"}],
+        [format!("{POST}\n\n{{\"name\": \"a\", \"mail\": \"a\"}}"), 422],
+        ["GET /\nContent-Type: application/json\n\n[]", 422],
+        [POST, 422],
+        [format!("{POST}\n\n{valid} x"), 400],
+        [format!("{POST}\n\n{{\"name\": 1, \"n\\u0061me\": \"ann\"}}"), 400],
+        [format!("{POST}\n\n{}", "[".repeat(10_000)), 400],
+        [format!("POST /\n\n{valid}"), 415, {"code": "unsupported_media_type"}],
+        [format!("{POST}\nContent-Type: text/xml\n\n{valid}"), 415],
+        [format!("{POST}; charset=utf-7\n\n{valid}"), 415],
+        [format!("{POST}\nContent-Encoding: gzip\n\n{valid}"), 415],
+    ]))
+    .await;
+    let bodies: Vec<_> = site
+        .upstream
+        .requests()
+        .into_iter()
+        .map(|req| req.body)
+        .collect();
+    assert_eq!(bodies, ["", "", valid, valid]);
+    let problem = send(
+        &site.gateway,
+        &format!("{POST}\n\n{{\"name\": \"sec\\\"ret\", \"note\": 1}}"),
+    )
+    .await
+    .json();
+    let detail = problem["detail"].as_str().unwrap();
+    assert!(
+        detail.contains("/name: ") && detail.contains("/note: ") && !detail.contains("sec"),
+        "{detail}"
+    );
+}
+
+#[tokio::test]
+async fn large_and_chunked_bodies_are_checked_whole_up_to_the_limit() {
+    let (upstream, mut plugins) = (obedient(), plugins());
+    plugins
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "request-transform", "config": {"add": {"json": {"/more": 1}}}}));
+    let gateway = TestGateway::configured(
+        bundle(upstream.url(), plugins),
+        json!({"proxy": {"limits": {"max_buffered_body": "200KiB"}}}),
+    );
+    let body = |size: usize, name: &str| {
+        format!("{{\"a\": \"{}\", \"{name}\": \"ann\"}}", "x".repeat(size))
+    };
+    responds(
+        &gateway,
+        json!([
+            [format!("{POST}\n\n{}", body(100_000, "name")), 200],
+            [format!("{POST}\n\n{}", body(100_000, "other")), 422]
+        ]),
+    )
+    .await;
+    for (size, status) in [(10, 200), (205_000, 413)] {
+        let (head, body) = (
+            "POST / HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked",
+            body(size, "name"),
+        );
+        assert_eq!(
+            ask(
+                gateway.addr(),
+                format!("{head}\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len())
+            )
+            .await
+            .status,
+            status
+        );
+    }
+    for seen in upstream.requests() {
+        assert_eq!(
+            serde_json::from_slice::<Value>(&seen.body).unwrap()["more"],
+            1
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_schema_is_rejected_with_its_place() {
+    diagnoses("body-validation", json!([
+        [{"body_schema": {"properties": {"a": {"type": "text"}}}}, "/body_schema", "/properties/a/type"],
+        [{"body_schema": {"properties": {"a": {"pattern": "("}}}}, "/body_schema", "/properties/a/pattern"],
+        [{"body_schema": {"$ref": "other.json"}}, "/body_schema", "same schema"],
+    ])).await;
+}
+
+#[tokio::test]
+async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
+    let branch = |op: &str| json!({"type": "object", "properties": {"op": {"const": op}, "args": {"items": {"$ref": "#"}}}});
+    let schema = json!({"oneOf": [branch("and"), branch("or"), {"type": "string"}]});
+    let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
+    let nested = |leaf: Value| (0..28).fold(leaf, |inner, _| json!({"op": "or", "args": [inner]}));
+    site.responds(json!([
+        [format!("{POST}\n\n{}", nested(json!("a"))), 200],
+        [format!("{POST}\n\n{}", nested(json!(1))), 422]
+    ]))
+    .await;
+    let collection = site
+        .gateway
+        .admin(
+            "PUT",
+            "/api/v1/collection/default/filters",
+            Some(json!({"schema": schema})),
+        )
+        .await;
+    let document = site
+        .gateway
+        .admin(
+            "PUT",
+            "/api/v1/document/default/filters/a",
+            Some(json!({"data": nested(json!(1))})),
+        )
+        .await;
+    assert_eq!(
+        (collection.status, document.status),
+        (201, 422),
+        "{}",
+        document.text()
+    );
+    assert!(
+        document.text().contains("does not match"),
+        "{}",
+        document.text()
+    );
+}
