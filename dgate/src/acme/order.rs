@@ -18,11 +18,15 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// The first and the longest pause between two questions about an order.
 const POLL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Gets a certificate for a name. It replaces `old`.
+/// The most validations in one attempt, because failed ones count against a limit.
+const VALIDATIONS: usize = 2;
+
+/// Gets a certificate for a name. It replaces `old`. After `refusals` failed attempts, the untried types come first.
 pub(super) async fn obtain(
     authority: &Authority,
     name: &str,
     old: Option<&Certificate>,
+    refusals: u32,
 ) -> Result<Certificate, Failure> {
     let has_hook = authority.acme.settings.hook.is_some();
     let kinds = [
@@ -35,7 +39,10 @@ pub(super) async fn obtain(
         (ChallengeType::Dns01, "DNS-01", has_hook),
     ];
     let (mut reasons, mut worst, mut retry_after) = (Vec::new(), FailureKind::Refused, None);
-    for (kind, label, _) in kinds.iter().filter(|(.., is_possible)| *is_possible) {
+    let possible = kinds.iter().filter(|(.., is_possible)| *is_possible);
+    let count = possible.clone().count().max(1);
+    let tried = refusals as usize % count * VALIDATIONS;
+    for (kind, label, _) in possible.cycle().skip(tried).take(VALIDATIONS.min(count)) {
         // A failed challenge ends its order.
         let validated = async {
             let mut order = place(authority, name, old)

@@ -8,7 +8,7 @@ use crate::snapshot::certificates::Facts;
 use std::sync::Arc;
 use time::{Duration, OffsetDateTime};
 
-/// The first and the longest pause after a refusal. An attempt has up to three validations. Let's Encrypt allows five
+/// The first and the longest pause after a refusal. An attempt has up to two validations. Let's Encrypt allows five
 /// failed ones at once, and then one every 12 minutes.
 const AFTER_REFUSAL: (Duration, Duration) = (Duration::minutes(20), Duration::DAY);
 /// The same for an authority that does not respond.

@@ -208,7 +208,9 @@ async fn attempt(authority: &Authority, name: &str, wanted: &Wanted) -> Duration
     let result = match wanted.local {
         true => local::make(name),
         false => {
-            let result = order::obtain(authority, name, plan.certificate.as_deref()).await;
+            let refusals = plan.failed.as_ref().map_or(0, |failed| failed.refusals);
+            let result =
+                order::obtain(authority, name, plan.certificate.as_deref(), refusals).await;
             authority.count(result.as_ref().err());
             result
         }

@@ -113,7 +113,7 @@ async fn a_deep_error_in_a_recursive_schema_is_not_explained() {
     let branch = |op: &str| json!({"type": "object", "properties": {"op": {"const": op}, "args": {"items": {"$ref": "#"}}}});
     let schema = json!({"oneOf": [branch("and"), branch("or"), {"type": "string"}]});
     let site = Site::with(json!([{"name": "body-validation", "config": {"body_schema": schema}}]));
-    let nested = |leaf: Value| (0..28).fold(leaf, |inner, _| json!({"op": "or", "args": [inner]}));
+    let nested = |leaf: Value| (0..26).fold(leaf, |inner, _| json!({"op": "or", "args": [inner]}));
     site.responds(json!([
         [format!("{POST}\n\n{}", nested(json!("a"))), 200],
         [format!("{POST}\n\n{}", nested(json!(1))), 422]

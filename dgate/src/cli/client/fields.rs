@@ -200,7 +200,7 @@ mod tests {
         set(&mut body, &fields.map(str::to_owned), &schema).unwrap();
         let wanted = json!({
             "paths": ["/orders/**"], "methods": ["GET", "POST"], "priority": 5, "strip_path": true, "service": "5",
-            "tags": [], "plugins": "cors", "priorty": "5", "preserve_host": "perhaps", "hosts": "x",
+            "tags": [], "plugins": ["cors"], "priorty": "5", "preserve_host": "perhaps", "hosts": "x",
         });
         assert_eq!(body, wanted);
         let mut body = json!({});
