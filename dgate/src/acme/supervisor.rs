@@ -234,18 +234,17 @@ async fn attempt(authority: &Authority, name: &str, wanted: &Wanted) -> Duration
         failed
     });
     let write = async || {
-        match &result {
-            Ok(certificate) => store(acme, name, certificate).await?,
-            Err(failed) => {
-                records
-                    .failures
-                    .put(name, failed, Some(failed.next_try + KEPT))
-                    .await?
-            }
-        }
+        // The request goes first: an operator who sees the result may ask again at once, and that request must stay.
         match records.renewals.get(name).as_deref() {
-            Some(Renewal::Suggested { .. }) if result.is_err() => Ok(()),
-            _ => records.renewals.delete(name).await,
+            Some(Renewal::Suggested { .. }) if result.is_err() => {}
+            _ => records.renewals.delete(name).await?,
+        }
+        match &result {
+            Ok(certificate) => store(acme, name, certificate).await,
+            Err(failed) => {
+                let expires_at = Some(failed.next_try + KEPT);
+                records.failures.put(name, failed, expires_at).await
+            }
         }
     };
     let mut pause = WRITE_AGAIN;
