@@ -162,12 +162,16 @@ install:
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
-# Lint and run the tests with Chromium, an OpenID provider and the suite for HTTP caches
+# Check the TypeScript, and run the tests of the module API, of packages, of logins and of HTTP caches
 [group('verify')]
 node:
     cargo build --locked -p dgate --bin dgate
     npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
+    tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
+        dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules
+    tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
+    "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 
 # Run all tests with the limits of CI

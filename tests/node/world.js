@@ -10,7 +10,7 @@ import { createInterface } from "node:readline";
 import Provider from "oidc-provider";
 import { chromium } from "playwright-core";
 
-const binary = process.env.DGATE_BIN ?? join(import.meta.dirname, "../../target/debug/dgate");
+export const binary = process.env.DGATE_BIN ?? join(import.meta.dirname, "../../target/debug/dgate");
 
 export async function listen(handler) {
   const server = createServer(handler).listen(0, "127.0.0.1");

@@ -1,5 +1,7 @@
 //! The command line. Data goes to stdout, everything else to stderr.
 
+#[cfg(feature = "js")]
+mod bundler;
 mod check;
 mod client;
 #[cfg(feature = "js")]
@@ -63,8 +65,9 @@ enum Command {
     },
     /// Serve a folder of modules, and reload it on each change
     ///
-    /// Each *.ts and *.js file is a module, except tests and *.d.ts. If the folder has a dgate.yaml (or .yml, .json,
-    /// .toml), it is the configuration. Otherwise every module with a requestHandler gets the route /<module>/**.
+    /// Each *.ts, *.js, *.tsx and *.jsx file is a module, except tests and *.d.ts. If the folder has a dgate.yaml (or .yml, .json,
+    /// .toml), it is the configuration. Otherwise every module with a requestHandler or fetch gets the route
+    /// /<module>/**. Modules that import other files or npm packages are bundled with esbuild.
     ///
     /// If a new version has an error, the old one continues. The errors of modules are sent to clients.
     #[cfg(feature = "js")]
@@ -205,7 +208,8 @@ fn refused(error: &StartError) -> ExitCode {
                 {
                     "environment variables override the file: correct or unset them; `dgate check` ignores them"
                 }
-                _ => "`dgate check FILE` checks it without starting anything",
+                _ => unbundled(error)
+                    .unwrap_or("`dgate check FILE` checks it without starting anything"),
             };
             complain(
                 "the configuration is invalid, nothing was started",
@@ -231,6 +235,20 @@ fn refused(error: &StartError) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// The hint for a `source_file` with an import that only a bundle can provide.
+fn unbundled(error: &StartError) -> Option<&'static str> {
+    let StartError::Config(ConfigError::Invalid { problems, .. }) = error else {
+        return None;
+    };
+    let is_import = |detail: &str| {
+        detail.contains("unknown import `") || detail.contains("not found in this namespace")
+    };
+    let mut of_files = problems.iter().filter(|problem| problem.file.is_some());
+    of_files.any(|problem| is_import(&problem.diagnostic.detail)).then_some(
+        "`dgate serve` does not bundle: for imports of files and packages, run `dgate module build FILE --out OUT`, and name OUT in `source_file`",
+    )
 }
 
 /// Prints an error and a hint.

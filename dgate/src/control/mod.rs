@@ -23,6 +23,8 @@ pub(crate) mod pipeline;
 mod plugins;
 mod rollback;
 mod rollout;
+#[cfg(feature = "js")]
+mod schedule;
 mod stale;
 mod withheld;
 mod writer;
@@ -61,6 +63,8 @@ pub struct Control {
     conflict: OnceLock<String>,
     supervision: Mutex<rollout::OnDemand>,
     notifying: Mutex<rollout::OnDemand>,
+    #[cfg(feature = "js")]
+    scheduler: schedule::Scheduler,
     #[cfg(feature = "seal")]
     passwords: passwords::Hasher,
 }
@@ -151,6 +155,8 @@ impl Control {
         self.ledger.publish(next.state);
         self.wake_supervisor();
         self.wake_notifier();
+        #[cfg(feature = "js")]
+        self.wake_scheduler();
     }
 
     /// Recompiles the current state with new global settings.
@@ -196,6 +202,8 @@ impl Control {
             stale: ArcSwapOption::empty(),
             conflict: OnceLock::new(),
             supervision: Mutex::default(),
+            #[cfg(feature = "js")]
+            scheduler: schedule::Scheduler::default(),
             notifying: Mutex::default(),
             #[cfg(feature = "seal")]
             passwords: passwords::Hasher::default(),

@@ -78,6 +78,55 @@ impl Locate for Geoip {
         self.field(ip, &[&[Key(NUMBER)], &[Key("traits"), Key(NUMBER)]])
             .or_else(written)
     }
+
+    fn details(&self, ip: IpAddr) -> Vec<(&'static str, String)> {
+        use PathElement::{Index, Key};
+        const OWNER: &str = "autonomous_system_organization";
+        let text = |fields: &[&[PathElement<'_>]]| self.field::<String>(ip, fields);
+        let degrees = |name| {
+            let number = self.field::<f64>(ip, &[&[Key("location"), Key(name)], &[Key(name)]]);
+            number
+                .map(|number| format!("{number:.5}"))
+                .or_else(|| text(&[&[Key(name)]]))
+        };
+        let region = [Key("subdivisions"), Index(0), Key("names"), Key("en")];
+        let found = [
+            (
+                "city",
+                text(&[&[Key("city"), Key("names"), Key("en")], &[Key("city")]]),
+            ),
+            (
+                "region",
+                text(&[&region, &[Key("region")], &[Key("state1")]]),
+            ),
+            (
+                "continent",
+                text(&[
+                    &[Key("continent"), Key("code")],
+                    &[Key("continent_code")],
+                    &[Key("continent")],
+                ]),
+            ),
+            (
+                "timezone",
+                text(&[&[Key("location"), Key("time_zone")], &[Key("timezone")]]),
+            ),
+            ("latitude", degrees("latitude")),
+            ("longitude", degrees("longitude")),
+            (
+                "asOrganization",
+                text(&[
+                    &[Key(OWNER)],
+                    &[Key("traits"), Key(OWNER)],
+                    &[Key("as_name")],
+                ]),
+            ),
+        ];
+        found
+            .into_iter()
+            .filter_map(|(name, text)| Some((name, text?)))
+            .collect()
+    }
 }
 
 impl std::fmt::Debug for Geoip {

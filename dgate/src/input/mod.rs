@@ -6,6 +6,8 @@ pub(crate) mod diagnostic;
 mod format;
 mod json;
 mod plugin_use;
+#[cfg(feature = "js")]
+pub(crate) mod source_map;
 pub(crate) mod text;
 mod toml;
 pub(crate) mod tree;

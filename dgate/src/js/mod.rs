@@ -31,6 +31,8 @@ pub(crate) mod testing;
 mod tests;
 
 pub(crate) use bridge::coding::decoded;
+#[cfg(feature = "cli")]
+pub(crate) use builtins::node_modules;
 pub use compile::files::LoadError;
 #[cfg(feature = "cli")]
 pub(crate) use compile::files::{InFile, beside, family, read_module, unnameable};
@@ -48,4 +50,11 @@ pub(crate) use engine::turns::enter_worker;
 pub use hooks::JsModule;
 
 /// `dgate.d.ts`, the types of the module API for editors.
-pub const TYPES: &str = include_str!("types/dgate.d.ts");
+pub const TYPES: &str = concat!(
+    include_str!("types/dgate.d.ts"),
+    include_str!("types/web.d.ts"),
+    include_str!("types/crypto.d.ts"),
+    include_str!("types/node.d.ts"),
+    include_str!("types/workers.d.ts"),
+    include_str!("types/handlers.d.ts"),
+);

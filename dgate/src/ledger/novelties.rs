@@ -16,12 +16,16 @@ pub(super) fn needs_routing(spec: &Spec) -> bool {
         Spec::Route(route) => {
             has_field(&["hosts", "upstream_path", "trailing_slash"])
                 || route.paths.iter().any(|path| has_regex(path))
+                || !route.module_env.is_empty()
                 || route.plugins.iter().any(is_new)
         }
         Spec::Service(service) => {
             has_field(&["cookie_path", "cookie_domain"])
                 || service.urls.iter().any(|endpoint| endpoint.url().starts_with("unix:"))
                 || service.plugins.iter().any(is_new)
+        }
+        Spec::Module(module) => {
+            module.source.len() > 1 << 20 || has_field(&["api", "env", "schedule"])
         }
         Spec::Domain(_) => has_field(&["acme"]),
         Spec::Namespace(namespace) => namespace.plugins.iter().any(is_new),
@@ -69,6 +73,18 @@ mod tests {
                 json!({"paths": ["/"], "trailing_slash": "strict"}),
                 true,
             ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "modules": [{"name": "m"}]}),
+                false,
+            ),
+            (
+                Kind::Route,
+                json!({"paths": ["/"], "modules": [{"name": "m", "env": {"A": ""}}]}),
+                true,
+            ),
+            (Kind::Module, json!({"source": ""}), false),
+            (Kind::Module, json!({"source": "", "schedule": []}), true),
             (Kind::Service, json!({"urls": ["http://a"]}), false),
             (Kind::Service, json!({"urls": [], "cookie_path": {}}), true),
             (Kind::Service, json!({"urls": ["unix:/a"]}), true),

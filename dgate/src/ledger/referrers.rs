@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
     let kinds: &[Kind] = match key.kind {
         Kind::Namespace => &Kind::ALL,
-        Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Route],
+        Kind::Secret => &[Kind::Namespace, Kind::Service, Kind::Module, Kind::Route],
+        Kind::Collection => &[Kind::Module, Kind::Route],
         Kind::Service => &[Kind::Service, Kind::Route],
         Kind::Module => &[Kind::Route],
         _ => &[],
@@ -28,12 +29,24 @@ fn refers(spec: &Spec, key: &Key) -> bool {
             (Kind::Service, Spec::Service(service)) => fallback(service) == Some(&key.name),
             (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
             (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
+            (Kind::Collection | Kind::Secret, _) if in_env(spec).any(|named| named == *key) => true,
             (Kind::Secret, spec) => {
                 let named = format!("${{secret:{}}}", key.name);
                 texts_with_secrets(spec).any(|text| text.contains(&named))
             }
             _ => false,
         }
+}
+
+/// The secrets and collections in the `env` of a module or a route.
+fn in_env(spec: &Spec) -> impl Iterator<Item = Key> {
+    let (namespace, lists) = match spec {
+        Spec::Module(module) => (&*module.namespace, vec![&module.env]),
+        Spec::Route(route) => (&*route.namespace, route.module_env.values().collect()),
+        _ => ("", Vec::new()),
+    };
+    let values = lists.into_iter().flat_map(|env| env.values());
+    values.filter_map(move |value| value.needs(namespace))
 }
 
 /// The service that gets the requests while the circuit breaker is open.
@@ -77,6 +90,7 @@ pub(crate) fn references(spec: &Spec) -> BTreeSet<Key> {
     for text in texts_with_secrets(spec) {
         needs.extend(secrets(&text).map(|name| key(Kind::Secret, name)));
     }
+    needs.extend(in_env(spec));
     needs.remove(&from);
     needs
 }

@@ -38,7 +38,7 @@ impl Declared {
         {
             fields.remove(last);
         }
-        // Earlier releases and the command line know only the long form of a plugin.
+        // Earlier releases and the command line know only the long form of a plugin, and the short form of a module.
         let plugins = json.get_mut("plugins").and_then(Json::as_array_mut);
         for name in plugins
             .into_iter()
@@ -46,6 +46,9 @@ impl Declared {
             .filter(|plugin| plugin.is_string())
         {
             *name = serde_json::json!({ "name": name.take() });
+        }
+        if let (Some(declared), Some(short)) = (json.get_mut("modules"), written.get("modules")) {
+            declared.clone_from(short);
         }
         let Json::Object(fields) = json else {
             return Self::default();
@@ -102,7 +105,7 @@ impl Spec {
             Self::Domain(d) => serde_json::to_value(d),
             Self::Service(s) => serde_json::to_value(s),
             Self::Module(m) => serde_json::to_value(m),
-            Self::Route(r) => serde_json::to_value(r),
+            Self::Route(r) => r.written(),
             Self::Document(d) => serde_json::to_value(d),
         };
         json.expect("resources hold strings, numbers, lists and maps with string keys")

@@ -8,12 +8,15 @@ mod bundle;
 mod check;
 mod collection;
 mod consumer;
+mod cron;
 mod declared;
 mod depth;
 mod document;
 mod domain;
+mod env;
 mod increment;
 mod module;
+mod module_use;
 mod namespace;
 mod net;
 pub mod pattern;
@@ -29,12 +32,17 @@ pub use bundle::{Bundle, read_bundle, schema as bundle_schema, write_bundle};
 pub(crate) use check::{method, protocol};
 pub use collection::{Collection, Visibility};
 pub use consumer::Consumer;
+pub(crate) use cron::Cron;
 pub(crate) use document::id_problem;
 pub use document::{Document, MAX_ID};
 pub use domain::{Domain, Mtls};
+pub(crate) use env::Env;
+pub use env::EnvValue;
 pub use increment::Increment;
 pub(crate) use module::SourceTooLarge;
-pub use module::{Isolation, Language, MAX_SOURCE, Module, ModuleLimits, OnError, Permissions};
+pub use module::{
+    Isolation, Language, MAX_SOURCE, Module, ModuleApi, ModuleLimits, OnError, Permissions,
+};
 pub use namespace::Namespace;
 pub use net::{NetPermission, NetPermissionError};
 pub use route::{Route, TrailingSlash};
@@ -273,7 +281,7 @@ impl Spec {
             Kind::Namespace => (Self::Namespace(typed_at(&node, prefix)?), Vec::new()),
             Kind::Domain => (Self::Domain(typed_at(&node, prefix)?), Vec::new()),
             Kind::Service => (Self::Service(typed_at(&node, prefix)?), Vec::new()),
-            Kind::Route => (Self::Route(typed_at(&node, prefix)?), Vec::new()),
+            Kind::Route => (Self::Route(Route::read(&node, prefix)?.into()), Vec::new()),
             Kind::Secret => {
                 let secret: Secret = typed_at(&node, prefix)?;
                 let errors = secret.check(&node, prefix);

@@ -1,14 +1,15 @@
 //! A module: TypeScript or JavaScript that exports hooks.
 
 use super::declared::Declared;
-use super::{NetPermission, default_namespace, is_default};
+use super::{Cron, EnvValue, NetPermission, default_namespace, is_default};
 use crate::input::{Diagnostic, NAME, Node, join};
 use dgate_core::units::{Duration, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Maximum size of a source. Larger sources are usually generated. Their data belongs into a collection.
-pub const MAX_SOURCE: Size = Size::mib(1);
+pub const MAX_SOURCE: Size = Size::mib(8);
 
 /// A TypeScript or JavaScript module. Its hooks run on the routes that list it, and modules of the same namespace can
 /// import it as `./name`.
@@ -26,9 +27,19 @@ pub struct Module {
     /// Language of the source. Default `typescript`.
     #[serde(rename = "type", default, skip_serializing_if = "is_default")]
     pub language: Language,
-    /// Source code, at most 1MiB. In configuration files, `source_file` can name a file instead, relative to the
+    /// Source code, at most 8MiB. In configuration files, `source_file` can name a file instead, relative to the
     /// configuration file.
     pub source: String,
+    /// Values for `env` and `ctx.env`, by name: a text, `{secret: NAME}` or `{collection: NAME}`. They need no permission.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub env: BTreeMap<String, EnvValue>,
+    /// When its function `scheduled` runs: cron expressions in UTC, with five fields, or six with seconds first.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(length(max = 100))]
+    pub schedule: Vec<String>,
+    /// `workers` makes `fetch` the request handler, also if the module exports hooks. Default `auto`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub api: ModuleApi,
     /// Limits for each call of a hook. Above a limit, the call fails with `module_limit`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub limits: ModuleLimits,
@@ -61,6 +72,18 @@ pub enum Language {
     /// JavaScript.
     #[serde(rename = "javascript")]
     JavaScript,
+}
+
+/// When the method `fetch` of a module's default export handles requests.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ModuleApi {
+    /// If the module exports no hook.
+    #[default]
+    Auto,
+    /// Always.
+    Workers,
 }
 
 /// Limits for each call of a hook.
@@ -165,6 +188,9 @@ impl Module {
             name: name.into(),
             language,
             source: source.into(),
+            env: BTreeMap::new(),
+            schedule: Vec::new(),
+            api: ModuleApi::default(),
             limits: ModuleLimits::default(),
             permissions: Permissions::default(),
             isolation: Isolation::default(),
@@ -206,6 +232,11 @@ impl Module {
         for (at, entry) in self.permissions.net.iter().flatten().enumerate() {
             if let Err(error) = entry.parse::<NetPermission>() {
                 wrong(&["permissions", "net", &at.to_string()], error.to_string());
+            }
+        }
+        for (at, text) in self.schedule.iter().enumerate() {
+            if let Err(error) = Cron::parse(text) {
+                wrong(&["schedule", &at.to_string()], error);
             }
         }
         errors

@@ -1,7 +1,8 @@
 //! A route: host and path patterns and conditions, and how matching requests are handled.
 
 use super::declared::Declared;
-use super::{default_namespace, is_default};
+use super::module_use::ModuleUse;
+use super::{EnvValue, default_namespace, is_default};
 use crate::input::{NAME, PluginUse};
 use dgate_core::units::{Limit, Size};
 use dgate_core::upstream::TimeoutsConfig;
@@ -48,9 +49,15 @@ pub struct Route {
     /// Service of the same namespace that gets the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// Modules of the same namespace, outermost first. They run inside the plugins.
+    /// Modules of the same namespace, outermost first. They run inside the plugins. An entry is a name, or
+    /// `{name, env}` with values for this route.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(with = "Vec<ModuleUse>")]
     pub modules: Vec<String>,
+    /// The `env` of entries in `modules`, by the name of the module. Serde skips it: use [`Spec::read`](super::Spec::read)
+    /// and [`Spec::to_json`](super::Spec::to_json).
+    #[serde(skip)]
+    pub module_env: BTreeMap<String, BTreeMap<String, EnvValue>>,
     /// Plugins of this route, after those of namespace and service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub plugins: Vec<PluginUse>,

@@ -33,7 +33,10 @@ impl Guards {
         else {
             return false;
         };
-        let known = |name| others.modules.contains(name);
+        let known = |name| {
+            others.modules.contains(name)
+                && others.module_env.get(name) == route.module_env.get(name)
+        };
         self.plugins().all(|p| other.plugins().any(|q| p == q)) && route.modules.iter().all(known)
     }
 

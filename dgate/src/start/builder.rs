@@ -313,15 +313,18 @@ impl Builder {
         self
     }
 
-    /// Validates and compiles everything. Does not open listeners.
+    /// Validates and compiles everything. Does not open listeners. The schedules of modules run while the gateway exists.
     ///
     /// # Errors
     /// All errors in the configuration, resources and routes.
     pub async fn build(self) -> Result<DGate, StartError> {
-        match self.has_factories {
+        let gateway = match self.has_factories {
             true => self.build_in_thread().await,
             false => self.build_now(),
-        }
+        }?;
+        #[cfg(feature = "js")]
+        gateway.control().run_schedules();
+        Ok(gateway)
     }
 
     /// Builds without blocking the caller's runtime.

@@ -197,6 +197,8 @@ impl Builder {
         let mut automatic = Automatic::default();
         automatic.configure(&gateway, of_acme).await?;
         server.release();
+        #[cfg(feature = "js")]
+        gateway.control().run_schedules();
         let admin = match admin {
             Some((admin, listener)) => Some(admin.start_on(&gateway, Some(listener)).await?),
             None => None,
@@ -274,6 +276,8 @@ impl Builder {
         notify::tell(&[NotifyState::Stopping]);
         let limit = gateway.settings().shutdown_timeout;
         tracing::info!(connections = server.connections(), ?limit, "draining");
+        #[cfg(feature = "js")]
+        let runs = tokio::time::timeout(limit, gateway.control().end_schedules());
         if let Some(admin) = &admin {
             admin.set_draining();
         }
@@ -282,7 +286,13 @@ impl Builder {
             cluster.hand_over().await;
         }
         let ledger = gateway.control().ledger();
-        let mut drained = std::pin::pin!(server.shutdown(limit));
+        let mut drained = std::pin::pin!(async {
+            server.shutdown(limit).await;
+            #[cfg(feature = "js")]
+            if runs.await.is_err() {
+                tracing::warn!("scheduled runs are cut off by `proxy.shutdown_timeout`");
+            }
+        });
         let successor = tokio::select! {
             () = &mut drained => false,
             () = wanted(ledger) => true,

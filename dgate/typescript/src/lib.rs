@@ -54,6 +54,15 @@ pub enum Language {
     JavaScript,
 }
 
+/// The first line of a bundle. Such a source is JavaScript, also if its module is declared as TypeScript.
+pub const BUNDLE: &str = "// JavaScript, bundled by DGate. Edit the original files instead.";
+
+/// Whether a source starts with [`BUNDLE`].
+#[must_use]
+pub fn is_bundle(source: &str) -> bool {
+    source.starts_with(BUNDLE)
+}
+
 /// Compiles a module to JavaScript, and returns its imports and exports.
 ///
 /// `name` appears only in messages about the compiler itself. A byte order mark is removed. The work runs in a separate
@@ -69,7 +78,21 @@ pub fn transpile(
 ) -> Result<Transpiled, Vec<Diagnostic>> {
     let source = source.strip_prefix('\u{feff}').unwrap_or(source);
     let lines = position::Lines::new(source);
+    let language = match is_bundle(source) {
+        true => Language::JavaScript,
+        false => language,
+    };
     let need = nesting::measure(source).map_err(|fault| vec![fault.place(&lines)])?;
+    let is_valid = |parts: &&nesting::Parts| {
+        let parsed = on_stack(parts.stack, || {
+            parse::are_statements(source, &parts.ends, language)
+        });
+        matches!(parsed, Ok(Some(true)))
+    };
+    let parts = need.parts.as_ref().filter(is_valid);
+    let Some(stack) = parts.map(|parts| parts.stack).or(need.stack) else {
+        return Err(vec![nesting::too_large().place(&lines)]);
+    };
     let whole_file = |message: String| vec![Fault::at(0, message).place(&lines)];
     let panicked = || {
         // swc's debug assertions fail for a class that ends in the middle.
@@ -81,18 +104,23 @@ pub fn transpile(
         }
     };
 
-    // A scoped thread has a stack of the required size, and a panic of swc ends only this thread.
+    // The stack for parts is not enough for guesses in other languages, which may see other statements.
+    on_stack(stack, || {
+        pipeline::run(source, &lines, language, parts.is_none())
+    })
+    .map_err(|error| {
+        whole_file(format!(
+            "cannot start a thread to compile `{name}`: {error}"
+        ))
+    })?
+    .unwrap_or_else(|| Err(panicked()))
+}
+
+/// Runs work in a thread with a stack of this size. A panic of swc ends only that thread, and gives `None`.
+fn on_stack<T: Send>(size: usize, work: impl FnOnce() -> T + Send) -> std::io::Result<Option<T>> {
     std::thread::scope(|scope| {
-        std::thread::Builder::new()
-            .name("dgate-typescript".into())
-            .stack_size(need.stack)
-            .spawn_scoped(scope, || pipeline::run(source, &lines, language))
-            .map_err(|error| {
-                whole_file(format!(
-                    "cannot start a thread to compile `{name}`: {error}"
-                ))
-            })?
-            .join()
-            .unwrap_or_else(|_| Err(panicked()))
+        let builder = std::thread::Builder::new().name("dgate-typescript".into());
+        let thread = builder.stack_size(size).spawn_scoped(scope, work)?;
+        Ok(thread.join().ok())
     })
 }

@@ -6,6 +6,9 @@
 //! understand, and it prevents deeply nested sources from touching much of the stack. It is not reliable alone, because
 //! it has to guess what is a regular expression. Chains that the parser builds in a loop (`a + a + …`), but over which
 //! later passes recurse, are detected by [`check`] after parsing.
+//!
+//! For a large source, such as a bundle, that stack would be larger than the memory. It is divided into [`Parts`], and
+//! needs only the stack of the largest one.
 
 use swc_core::common::{Span, Spanned};
 use swc_core::ecma::ast::*;
@@ -40,25 +43,66 @@ const PER_TOKEN: u64 = if cfg!(debug_assertions) {
 } else {
     2 << 10
 };
-/// Maximum stack size. It is enough for about two megabytes of dense source.
+/// Maximum stack size. It is enough for a statement with about two megabytes of dense source.
 const MAX_STACK: u64 = if cfg!(debug_assertions) {
     8 << 30
 } else {
     2 << 30
 };
 
+/// Minimum size of a part in bytes.
+const PART: usize = 32 << 10;
+
 /// The requirements for compiling a source.
 #[derive(Debug)]
 pub(crate) struct Need {
-    /// Stack size in bytes.
-    pub(crate) stack: usize,
+    /// Stack size in bytes. `None` if it is above the maximum.
+    pub(crate) stack: Option<usize>,
+    /// A division with a smaller stack, if the source is large.
+    pub(crate) parts: Option<Parts>,
     /// Whether a bracket seems to be unclosed at the end.
     pub(crate) unclosed: bool,
 }
 
+/// A source divided after semicolons that seem to end top-level statements. Only the parser can confirm that.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    /// The end of each part. The last one is the end of the source.
+    pub(crate) ends: Vec<usize>,
+    /// Stack size for the largest part.
+    pub(crate) stack: usize,
+}
+
 /// Determines the requirements of a source. Fails if it is too large or too deeply nested.
 pub(crate) fn measure(source: &str) -> Result<Need, Fault> {
+    if u32::try_from(source.len()).is_err() {
+        return Err(too_large());
+    }
     let bytes = source.as_bytes();
+    let mut scan = Scan {
+        bytes,
+        at: 0,
+        open: Vec::new(),
+        before: Before::Operator,
+        ends: Vec::new(),
+    };
+    if let Some(offset) = scan.too_deep() {
+        return Err(too_deep(offset as u32, offset as u32 + 1));
+    }
+    let stack = stack_for(bytes);
+    let is_large = stack.is_none_or(|stack| stack as u64 > MAX_STACK / 4);
+    let parts = is_large.then(|| divide(bytes, scan.ends)).flatten();
+    if stack.is_none() && parts.is_none() {
+        return Err(too_large());
+    }
+    Ok(Need {
+        stack,
+        parts,
+        unclosed: !scan.open.is_empty(),
+    })
+}
+
+fn stack_for(bytes: &[u8]) -> Option<usize> {
     let mut tokens = 0_u64;
     let mut brackets = 0_u64;
     let mut in_word = false;
@@ -69,23 +113,27 @@ pub(crate) fn measure(source: &str) -> Result<Need, Fault> {
         in_word = word;
     }
     let stack = BASE + brackets * PER_BRACKET + tokens * PER_TOKEN;
-    let stack = usize::try_from(stack).ok().filter(|_| stack <= MAX_STACK);
-    let (Some(stack), Ok(_)) = (stack, u32::try_from(source.len())) else {
-        return Err(Fault::at(0, "the module is too large to compile"));
+    usize::try_from(stack).ok().filter(|_| stack <= MAX_STACK)
+}
+
+fn divide(bytes: &[u8], mut ends: Vec<usize>) -> Option<Parts> {
+    // These continue the statement, or have another meaning at the start of a source.
+    let continues = |rest: &[u8]| {
+        let starts = |word: &&str| rest.trim_ascii_start().starts_with(word.as_bytes());
+        ["else", "while", "#"].iter().any(starts)
     };
-    let mut scan = Scan {
-        bytes,
-        at: 0,
-        open: Vec::new(),
-        before: Before::Operator,
-    };
-    match scan.too_deep() {
-        Some(offset) => Err(too_deep(offset as u32, offset as u32 + 1)),
-        None => Ok(Need {
-            stack,
-            unclosed: !scan.open.is_empty(),
-        }),
+    ends.retain(|&end| end < bytes.len() && !continues(&bytes[end..]));
+    ends.push(bytes.len());
+    let (mut start, mut stack) = (0, 0);
+    for &end in &ends {
+        stack = stack.max(stack_for(&bytes[start..end])?);
+        start = end;
     }
+    (ends.len() > 1).then_some(Parts { ends, stack })
+}
+
+pub(crate) fn too_large() -> Fault {
+    Fault::at(0, "the module is too large to compile")
 }
 
 fn too_deep(start: u32, end: u32) -> Fault {
@@ -123,6 +171,8 @@ struct Scan<'a> {
     at: usize,
     open: Vec<Open>,
     before: Before,
+    /// The offsets after some semicolons outside of brackets.
+    ends: Vec<usize>,
 }
 
 impl Scan<'_> {
@@ -191,6 +241,10 @@ impl Scan<'_> {
                 b'!' if before == Before::Value && self.peek(1) != b'=' => {
                     self.before = Before::Value;
                     self.at += 1;
+                }
+                b';' if self.open.is_empty() && start >= self.ends.last().unwrap_or(&0) + PART => {
+                    self.at += 1;
+                    self.ends.push(self.at);
                 }
                 b if is_word(b) => self.word(),
                 _ => self.at += 1,
@@ -389,6 +443,20 @@ mod tests {
         assert!(!fits(&format!("x = {}", "<Map<string, T>>(".repeat(20))));
         assert!(fits(&"f(<T,>(x: T) => x); a<b>(c); ".repeat(100)));
         assert!(fits(&"a<b>(".repeat(20)));
+    }
+
+    #[test]
+    fn divides_large_sources_between_statements_only() {
+        let valid = |source: &str| {
+            let parts = measure(source).unwrap().parts.unwrap();
+            assert!((parts.stack as u64) < MAX_STACK / 4);
+            let check =
+                || crate::parse::are_statements(source, &parts.ends, crate::Language::JavaScript);
+            crate::on_stack(parts.stack, check).unwrap().unwrap()
+        };
+        assert!(valid(&"if (a) f([1]); else g({});\n".repeat(20_000)));
+        // The scan takes the regular expression for a division, and so misses the comment.
+        assert!(!valid(&"if (a) /'/.b //';\n".repeat(30_000)));
     }
 
     #[test]

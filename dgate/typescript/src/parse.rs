@@ -32,10 +32,25 @@ pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> Fault {
     }
 }
 
-/// Parses a module, or returns all its errors.
-pub(crate) fn parse(source: &str, language: Language) -> Result<Module, Vec<Fault>> {
+/// Whether the parts of a source that end at these offsets consist of whole statements. The parser of the whole source
+/// then goes no deeper than that of one part.
+pub(crate) fn are_statements(source: &str, ends: &[usize], language: Language) -> bool {
+    let mut start = 0;
+    ends.iter().all(|&end| {
+        let part = &source[std::mem::replace(&mut start, end)..end];
+        attempt(part, syntax(language, false)).is_ok_and(|module| {
+            // The `;` at the end of a part could be in a comment.
+            let last = module.body.last().map(|item| range(item).1 as usize);
+            end == source.len() || last == Some(part.len())
+        })
+    })
+}
+
+/// Parses a module, or returns all its errors. With `guess`, an error may name the language that the source is in.
+pub(crate) fn parse(source: &str, language: Language, guess: bool) -> Result<Module, Vec<Fault>> {
     let mut faults = match attempt(source, syntax(language, false)) {
         Ok(module) => return nesting::check(&module).map_or(Ok(module), |fault| Err(vec![fault])),
+        Err(faults) if !guess => return Err(faults),
         Err(faults) => faults,
     };
     // Code in another language may be misread as comparisons or type assertions, which causes errors far from the real

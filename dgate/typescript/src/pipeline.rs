@@ -20,18 +20,26 @@ pub(crate) fn run(
     source: &str,
     lines: &Lines<'_>,
     language: Language,
+    guess: bool,
 ) -> Result<Transpiled, Vec<Diagnostic>> {
     GLOBALS
         .set(&Globals::new(), || {
             // `false`: helper functions are written into the module, because there is no package to import them from.
-            HELPERS.set(&Helpers::new(false), || compile(source, lines, language))
+            HELPERS.set(&Helpers::new(false), || {
+                compile(source, lines, language, guess)
+            })
         })
         .map_err(|faults| place_all(faults, lines))
 }
 
-fn compile(source: &str, lines: &Lines<'_>, language: Language) -> Result<Transpiled, Vec<Fault>> {
+fn compile(
+    source: &str,
+    lines: &Lines<'_>,
+    language: Language,
+    guess: bool,
+) -> Result<Transpiled, Vec<Fault>> {
     let typed = language == Language::TypeScript;
-    let mut module = parse::parse(source, language)?;
+    let mut module = parse::parse(source, language, guess)?;
 
     let mut faults = legality::check(&module);
     faults.extend(scope::check(&module));

@@ -1,12 +1,11 @@
-import { describe, expect, gateway, test, upstream } from "dgate/test";
-import { insertBefore } from "./html-rewrite";
+import { expect, gateway, test, upstream } from "dgate/test";
 
 const SCRIPT = '<script src="/assets/consent.js" defer></script>';
 const PAGE = "<html><head><title>é</title></head><body>hi</body></html>";
 const CHANGED = PAGE.replace("</head>", `${SCRIPT}</head>`);
 
 /** The response that a client gets for this response of the upstream. */
-function through(body: string | null, init: ResponseInit, request?: RequestInit): Promise<Response> {
+function through(body: BodyInit | null, init: ResponseInit, request?: RequestInit): Promise<Response> {
   const up = upstream(() => new Response(body, init));
   return gateway({ modules: ["./html-rewrite"], service: up }).fetch("/", request);
 }
@@ -24,8 +23,9 @@ test("adds the script and removes the old length", async () => {
 });
 
 for (const [what, body, init] of [
-  ["JSON", '{"html":"</head>"}', { headers: { "content-type": "application/json" } }],
-  ["a compressed page", "</head>", { headers: { "content-type": "text/html", "content-encoding": "x-test" } }],
+  ["JSON", '{"html":"<head></head>"}', { headers: { "content-type": "application/json" } }],
+  ["a compressed page", "<head></head>", { headers: { "content-type": "text/html", "content-encoding": "x-test" } }],
+  ["a page in UTF-16", "<head></head>", { headers: { "content-type": "text/html; charset=utf-16" } }],
   ["a page without a head", "<p>hi</p>", { headers: { "content-type": "text/html" } }],
 ] as const) {
   test(`${what} passes untouched`, async () => {
@@ -47,28 +47,31 @@ test("requests the whole uncompressed page", async () => {
   expect(up.requests[0].headers.get("range")).toBeNull();
 });
 
-describe("insertBefore", () => {
-  /** Inserts into a text that arrives in chunks of a size. */
-  async function inserted(text: string, size: number): Promise<string> {
-    const data = new TextEncoder().encode(text);
-    const source = new ReadableStream<Uint8Array>({
-      start(controller) {
-        for (let at = 0; at < data.length; at += size) controller.enqueue(data.slice(at, at + size));
-        controller.close();
-      },
-    });
-    return new Response(source.pipeThrough(insertBefore("</head", SCRIPT))).text();
-  }
-
-  test("finds the position across chunks", async () => {
-    for (let size = 1; size <= PAGE.length; size++) expect(await inserted(PAGE, size)).toBe(CHANGED);
+/** The page that a client gets for a page that arrives in chunks of a size. */
+async function changed(page: string, size: number): Promise<string> {
+  const data = new TextEncoder().encode(page);
+  const body = new ReadableStream<Uint8Array>({
+    start(controller) {
+      for (let at = 0; at < data.length; at += size) controller.enqueue(data.slice(at, at + size));
+      controller.close();
+    },
   });
+  return (await through(body, { headers: { "content-type": "text/html" } })).text();
+}
 
-  test("ignores case, and inserts once", async () => {
-    expect(await inserted("<</HEAD ></head>", 3)).toBe(`<${SCRIPT}</HEAD ></head>`);
-  });
+test("finds the position across chunks", async () => {
+  for (const size of [1, 2, 7]) expect(await changed(PAGE, size)).toBe(CHANGED);
+});
 
-  test("keeps similar text complete", async () => {
-    for (const text of ["</hea", "<<<</", "</he</hea<", ""]) expect(await inserted(text, 2)).toBe(text);
-  });
+test("ignores case, and inserts once", async () => {
+  expect(await changed("<HEAD></HEAD ><head></head>", 3)).toBe(`<HEAD>${SCRIPT}</HEAD ><head></head>`);
+});
+
+test("ignores the end tag in a script or a comment", async () => {
+  const start = '<head><script>"</head>"</script><!-- </head> -->';
+  expect(await changed(`${start}</head>`, 100)).toBe(`${start}${SCRIPT}</head>`);
+});
+
+test("keeps similar text complete", async () => {
+  for (const page of ["<head></hea", "<<<</", "<html><head></html>", ""]) expect(await changed(page, 2)).toBe(page);
 });

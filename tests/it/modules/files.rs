@@ -67,7 +67,7 @@ fn reports_errors_of_source_files_with_positions() {
         ),
         ("      tags: [x]\n", "8:7", "`source_file`"),
         ("      source_file: latin.ts\n", "9:20", "2:4"),
-        ("      source_file: big.ts\n", "9:20", "1MiB"),
+        ("      source_file: big.ts\n", "9:20", "8MiB"),
     ] {
         place.write("conf/dgate.yaml", &config(module));
         let done = place.run(&["check", "conf/dgate.yaml"]);

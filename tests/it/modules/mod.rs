@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
+mod env;
 mod files;
+mod schedule;
 
 use dgate::hook::RequestModifierLayer;
 use dgate::snapshot::Routed;

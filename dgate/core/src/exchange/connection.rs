@@ -49,6 +49,12 @@ impl Connection {
         }
     }
 
+    /// The HTTP version of the request.
+    #[doc(hidden)]
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
     /// Whether the connection had such state when the request began.
     pub(crate) fn owns(&self) -> bool {
         self.owns

@@ -91,6 +91,11 @@ pub trait Locate: Send + Sync {
     fn country(&self, ip: IpAddr) -> Option<String>;
     /// The number of the autonomous system.
     fn asn(&self, ip: IpAddr) -> Option<u32>;
+    /// Further texts for modules, by their names in `request.cf`.
+    #[doc(hidden)]
+    fn details(&self, _: IpAddr) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
 }
 
 /// Sets the source of `{client.country}` and `{client.asn}`.

@@ -29,6 +29,8 @@ mod plugins;
 mod resources;
 mod revisions;
 mod rollouts;
+#[cfg(feature = "js")]
+mod run;
 mod stats;
 
 use super::call::{Answer, Call, json_response};
@@ -59,6 +61,9 @@ endpoints! {
     INCREMENT_DOCUMENT = POST "/api/v1/document/{namespace}/{collection}/{id}/increment", Write,
         increment::increment(NoQuery)
         { .takes(JsonOrYaml(Named("Increment"))).gives(200, Json(Named("Incremented"))).also_under(DOCUMENTS) };
+    /// Run the function `scheduled` of a module, and wait for its end
+    RUN_MODULE if "js" = POST "/api/v1/module/{namespace}/{name}/run", Write, run::run(NoQuery)
+        { .gives(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).also_under(&["modules", "mod"]) };
 
     /// List the credentials of a consumer, without secrets
     LIST_CREDENTIALS = GET "/api/v1/consumer/{namespace}/{name}/credential", Read,

@@ -2,7 +2,7 @@
 
 use super::INVALID;
 use crate::admin::Admin;
-use crate::config::{self, Environment, Key, Node, Span, Value};
+use crate::config::{self, ConfigError, Environment, Files, Key, Node, Span, Value};
 use crate::gateway::{DGate, Declared, StartError, apply_bundle};
 use crate::resource;
 use crate::start::Builder;
@@ -39,6 +39,9 @@ impl Check {
                 }
                 Err(error) => {
                     eprintln!("{error}");
+                    if let Some(hint) = super::unbundled(&error).filter(|_| !is_module(file)) {
+                        eprintln!("hint: {hint}");
+                    }
                     sound = false;
                 }
             }
@@ -54,9 +57,14 @@ impl Check {
 /// One line per warning.
 type Warnings = Vec<String>;
 
+fn is_module(file: &Path) -> bool {
+    let extension = file.extension().and_then(|e| e.to_str());
+    matches!(extension, Some("ts" | "js" | "mts" | "mjs" | "tsx" | "jsx"))
+}
+
 /// Checks a file. Also returns the type of its content, if that may be unexpected.
 fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), StartError> {
-    if let Some("ts" | "js" | "mts" | "mjs") = file.extension().and_then(|e| e.to_str()) {
+    if is_module(file) {
         return check_module(file).map(|warnings| (warnings, ""));
     }
     // Read only once, because a pipe provides its text only to the first reader.
@@ -144,7 +152,8 @@ fn check_bundle(
     environment: &Environment,
     warnings: &mut Warnings,
 ) -> Result<DGate, StartError> {
-    let (mut tree, files) = config::bundle(file, tree, environment)?;
+    let (tree, files) = config::bundle(file, tree, environment)?;
+    let (mut tree, files) = with_bundled_modules(tree, files)?;
     let name = file.display().to_string();
     for (pointer, detail) in without_sensitive(&mut tree) {
         warnings.push(tree.diagnose(&pointer, detail).render(&name));
@@ -158,8 +167,24 @@ fn check_bundle(
         source: Some(file),
         prefix: "",
     };
-    apply_bundle(gateway.control(), &declared)?;
+    let applied = apply_bundle(gateway.control(), &declared);
+    #[cfg(feature = "js")]
+    let applied = applied.map_err(|error| super::bundler::relocate(error, &tree, &files));
+    applied?;
     Ok(gateway)
+}
+
+/// Bundles modules like `dgate apply`. Those of a configuration file stay as they are, because `dgate serve` reads it.
+#[cfg(feature = "js")]
+fn with_bundled_modules(mut tree: Node, mut files: Files) -> Result<(Node, Files), ConfigError> {
+    let bundled = super::bundler::bundle_resources(&mut tree, &mut files, &|_, _| false);
+    bundled.map_err(|problems| ConfigError::of(None, problems))?;
+    Ok((tree, files))
+}
+
+#[cfg(not(feature = "js"))]
+fn with_bundled_modules(tree: Node, files: Files) -> Result<(Node, Files), ConfigError> {
+    Ok((tree, files))
 }
 
 /// Exports contain no sensitive fields, and `apply` keeps the stored ones, so their absence is not an error. This

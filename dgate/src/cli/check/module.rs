@@ -1,16 +1,18 @@
 //! `dgate check x.ts`: checks a single module file. Imports of `./name` refer to files beside it.
 
 use super::Warnings;
+use crate::cli::bundler::{Unread, family, origin};
 use crate::cli::module::problem;
 use crate::config::ConfigError;
 use crate::gateway::StartError;
-use crate::js::{Fault, LoadError, compile_alone, family, unnameable};
+use crate::js::{Fault, LoadError, compile_alone, unnameable};
 use std::path::Path;
 
 pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
     let found = family(file).map_err(|error| match error {
-        LoadError::Read { path, source } => ConfigError::Read { path, source },
-        LoadError::Invalid(faults) => {
+        Unread::Bundle(problems) => ConfigError::of(Some(file), problems),
+        Unread::Load(LoadError::Read { path, source }) => ConfigError::Read { path, source },
+        Unread::Load(LoadError::Invalid(faults)) => {
             let problems = faults
                 .into_iter()
                 .map(|f| problem(None, f.position, f.detail));
@@ -25,21 +27,27 @@ pub(super) fn check(file: &Path) -> Result<Warnings, StartError> {
     if !misnamed.is_empty() {
         return Err(ConfigError::of(Some(file), misnamed).into());
     }
-    let path = |fault: &Fault| {
+    let place = |fault: &Fault| {
         let found = found.iter().find(|one| one.module.name == fault.module);
-        found.map(|one| one.path.clone())
+        match found {
+            Some(one) => origin(&one.path, &one.module.source, fault.position),
+            None => (file.to_owned(), fault.position),
+        }
     };
     match compile_alone(found.iter().map(|one| &one.module)) {
         Ok(compiled) => {
             let line = |fault: &Fault| {
-                let path = path(fault).unwrap_or_else(|| file.to_owned());
-                let warning = problem(None, fault.position, format!("warning: {}", fault.detail));
+                let (path, position) = place(fault);
+                let warning = problem(None, position, format!("warning: {}", fault.detail));
                 warning.diagnostic.render(&path.display().to_string())
             };
             Ok(compiled.warnings().iter().map(line).collect())
         }
         Err(faults) => {
-            let placed = |fault: Fault| problem(path(&fault), fault.position, fault.detail);
+            let placed = |fault: Fault| {
+                let (path, position) = place(&fault);
+                problem(Some(path), position, fault.detail)
+            };
             let problems = faults.into_iter().map(placed).collect();
             Err(ConfigError::of(Some(file), problems).into())
         }

@@ -47,8 +47,8 @@ struct BundleFiles {
 }
 
 impl BundleFiles {
-    fn read(&self, what: &str) -> Result<Merged, Failure> {
-        let merged = Merged::read(&self.files, &self.passphrase, what)?;
+    fn read(&self, client: &Client, what: &str) -> Result<Merged, Failure> {
+        let merged = Merged::read(&self.files, &self.passphrase, &client.connection, what)?;
         if let (true, Some(name)) = (self.prune, merged.blank()) {
             let cause = format!(
                 "{name} is empty, and --prune deletes all resources that are not in the files"
@@ -66,7 +66,7 @@ impl BundleFiles {
         what: &str,
         mut query: ApplyQuery,
     ) -> Result<(Api, Merged, Value), Failure> {
-        let merged = self.read(what)?;
+        let merged = self.read(client, what)?;
         query.prune = self.prune;
         query.bypass_document_validation = self.bypass_document_validation || merged.is_restore();
         let (api, answer) = send(client, what, &merged, &query)?;
@@ -143,7 +143,7 @@ pub(in crate::cli) struct Apply {
 impl Apply {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         if self.rollout {
-            let (merged, prune) = (self.input.read("apply")?, self.input.prune);
+            let (merged, prune) = (self.input.read(&self.client, "apply")?, self.input.prune);
             let message = self.message.as_deref();
             return rollout::roll_out(&self.client, &merged, &self.settings, message, prune);
         }

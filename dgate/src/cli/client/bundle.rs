@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use super::backup::{self, Documents, Input, Passphrase};
 use super::failure::Failure;
+use super::http::Connection;
 use crate::config::{
     self, ConfigError, Diagnostic, Environment, Files, Node, Span, Value, join, steps,
 };
@@ -96,10 +97,12 @@ pub(super) fn unread(what: &str, errors: &[ConfigError]) -> Failure {
 }
 
 impl Merged {
-    /// Reads and merges bundles, the `resources` of configuration files, and backups.
+    /// Reads and merges bundles, the `resources` of configuration files, and backups. Modules that import files or
+    /// packages are bundled.
     pub(super) fn read(
         paths: &[PathBuf],
         passphrase: &Passphrase,
+        #[cfg_attr(not(feature = "js"), expect(unused_variables))] connection: &Connection,
         what: &str,
     ) -> Result<Self, Failure> {
         let environment = Environment::of_process();
@@ -131,6 +134,16 @@ impl Merged {
         }
         if !errors.is_empty() {
             return Err(unread(what, &errors));
+        }
+        #[cfg(feature = "js")]
+        {
+            let stored = super::sources::Stored::new(connection, what);
+            for part in &parts {
+                stored.declare(&part.bundle);
+            }
+            for part in &mut parts {
+                stored.bundle_all(&mut part.bundle, &mut part.files)?;
+            }
         }
         let merged = Self::of(parts).map_err(|errors| unread(what, &errors))?;
         Ok(Self { apart, ..merged })
@@ -307,6 +320,11 @@ impl Part {
             "/version" => HALF_A_CONFIGURATION,
             _ => detail,
         };
+        let file = self.files.get(pointer).map(PathBuf::as_path);
+        let source = file.zip(self.bundle.at(pointer).and_then(Node::as_str));
+        if let Some(line) = in_bundle(source, &Diagnostic::new(pointer, Span::NONE, detail)) {
+            return line;
+        }
         if let Some((at, what)) = within(detail) {
             if let Some(file) = self.files.get(pointer) {
                 return format!("{}:{at}: {what}", file.display());
@@ -327,6 +345,27 @@ impl Part {
         };
         Diagnostic { span, ..found }.render(&self.name)
     }
+}
+
+/// Formats an error in the source of a bundled module with its original file and position. `source` is the module's file
+/// and what was sent.
+#[cfg(feature = "js")]
+pub(super) fn in_bundle(source: Option<(&Path, &str)>, error: &Diagnostic) -> Option<String> {
+    let is_about = |text| error.pointer.ends_with("/source") && dgate_typescript::is_bundle(text);
+    let (file, text) = source.filter(|(_, text)| is_about(text))?;
+    let (at, what) = within(&error.detail)?;
+    let (file, at) = crate::cli::bundler::origin(file, text, Some((at.line as u32, at.col as u32)));
+    let at = at.map(|(line, column)| format!(":{line}:{column}"));
+    Some(format!(
+        "{}{}: {what}",
+        file.display(),
+        at.unwrap_or_default()
+    ))
+}
+
+#[cfg(not(feature = "js"))]
+pub(super) fn in_bundle(_: Option<(&Path, &str)>, _: &Diagnostic) -> Option<String> {
+    None
 }
 
 /// The position at the start of a message, after the name of the module that contains it: `module `a/b`: 2:9: what`.

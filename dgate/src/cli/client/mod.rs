@@ -24,6 +24,8 @@ mod plugged;
 mod plugins;
 mod resources;
 mod rollout;
+#[cfg(feature = "js")]
+mod sources;
 mod stats;
 mod table;
 mod target;

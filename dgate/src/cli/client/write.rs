@@ -14,7 +14,7 @@ use super::{Client, bundle, fields};
 use crate::admin::Endpoint;
 use crate::admin::endpoints::{PATCH_RESOURCE, PUT_RESOURCE};
 use crate::admin::messages::NoQuery;
-use crate::config::{self, Diagnostic, Environment, Node};
+use crate::config::{self, Diagnostic, Environment, Files, Node};
 use crate::resource::{Kind, READ_ONLY};
 
 /// Arguments of `dgate put` and `dgate patch`.
@@ -49,13 +49,24 @@ impl Write {
     fn send(&self, endpoint: &Endpoint<NoQuery>, command: &str) -> Result<(), Failure> {
         let target = self.one.target()?;
         let what = format!("{command} {target}");
-        let file = match &self.file {
-            Some(path) => Some((bundle::name(path), read_one(path, target.kind, &what)?)),
-            None => None,
-        };
+        let read = self
+            .file
+            .as_ref()
+            .map(|path| read_one(path, target.kind, &what));
+        let (node, files) = read.transpose()?.unzip();
+        let file = self.file.as_deref().map(bundle::name).zip(node);
         let given = file.as_ref().map(|(_, node)| node.to_json());
         let mut body = given.filter(|body| !body.is_null()).unwrap_or(json!({}));
         fields::set(&mut body, &self.fields, &target.kind.schema())?;
+        let source_file = self
+            .source_file(files)
+            .filter(|_| target.kind == Kind::Module);
+        #[cfg(feature = "js")]
+        if let Some(path) = &source_file {
+            let stored = super::sources::Stored::new(&self.client.connection, &what);
+            stored.bundle(&target.namespace(), path, &mut body)?;
+        }
+        let source = source_file.as_deref().zip(body["source"].as_str());
         let api = self.client.connection.open()?;
         // Documents have a version. For other resources, the revision shows whether something has changed.
         let before = match target.kind {
@@ -73,7 +84,7 @@ impl Write {
         let created = answer.status == StatusCode::CREATED;
         let value = answer
             .json()
-            .map_err(|problem| self.refused(*problem, &target, &what, &file))?;
+            .map_err(|problem| self.refused(*problem, &target, &what, &file, source))?;
         warn(&value);
         let lost = lost(&before, &value, &body);
         if replaces && !lost.is_empty() && !self.client.output.quiet {
@@ -106,7 +117,24 @@ impl Write {
         Ok(())
     }
 
-    fn refused(&self, problem: Problem, target: &Target, what: &str, file: &Given) -> Failure {
+    /// The file that the field `source` was read from. `files` are those that `--file` names.
+    fn source_file(&self, files: Option<Files>) -> Option<PathBuf> {
+        let is_source =
+            |field: &&String| field.starts_with("source=") || field.starts_with("source:=");
+        match self.fields.iter().rfind(is_source) {
+            Some(field) => Some(bundle::source(Path::new(field.strip_prefix("source=@")?))),
+            None => files?.remove("/modules/0/source"),
+        }
+    }
+
+    fn refused(
+        &self,
+        problem: Problem,
+        target: &Target,
+        what: &str,
+        file: &Given,
+        source: Option<(&Path, &str)>,
+    ) -> Failure {
         let of_file = self.fields.iter().find_map(|field| fields::of_file(field));
         let names = self.fields.iter().find_map(|field| fields::is_file(field));
         let hint = if problem.status == StatusCode::NOT_FOUND {
@@ -131,11 +159,14 @@ impl Write {
         } else {
             "nothing was changed".to_owned()
         };
-        problem.of(what, hint, |error| match file {
-            Some((name, node)) if node.at(&error.pointer).is_some() => {
-                node.diagnose(&error.pointer, &*error.detail).render(name)
+        problem.of(what, hint, |error| {
+            match (bundle::in_bundle(source, error), file) {
+                (Some(line), _) => line,
+                (_, Some((name, node))) if node.at(&error.pointer).is_some() => {
+                    node.diagnose(&error.pointer, &*error.detail).render(name)
+                }
+                _ => format!("  {error}"),
             }
-            _ => format!("  {error}"),
         })
     }
 }
@@ -170,7 +201,7 @@ const PRINTED: [&str; 2] = ["created_at", "updated_at"];
 
 /// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle. The output of
 /// `dgate get` is stored unchanged.
-fn read_one(path: &Path, kind: Kind, what: &str) -> Result<Node, Failure> {
+fn read_one(path: &Path, kind: Kind, what: &str) -> Result<(Node, Files), Failure> {
     let failed = |error: config::ConfigError| bundle::unread(what, &[error]);
     let resource = bundle::read(path).map_err(failed)?;
     let names_files = match &resource.value {
@@ -198,19 +229,18 @@ fn read_one(path: &Path, kind: Kind, what: &str) -> Result<Node, Failure> {
             );
             super::output::note(&line);
         }
-        return Ok(declared);
+        return Ok((declared, Files::new()));
     }
+    let mut files = Files::new();
     if names_files {
-        tree = config::bundle(&source, tree, &environment)
-            .map_err(failed)?
-            .0;
+        (tree, files) = config::bundle(&source, tree, &environment).map_err(failed)?;
     } else {
         let errors: Vec<Diagnostic> = environment.substitute(&mut tree);
         if !errors.is_empty() {
             return Err(failed(config::ConfigError::invalid(Some(&source), errors)));
         }
     }
-    Ok(only(&tree))
+    Ok((only(&tree), files))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 mod folder;
 mod watch;
 
+use super::bundler::relocate;
 use super::module::{Texts, report};
 use super::{complain, refused};
 use crate::admin::{Admin, Running};
@@ -111,9 +112,10 @@ impl Dev {
         watch.renew();
         loop {
             let loaded = self.load();
-            // An invalid configuration may refer to files in any folder, which may not exist yet.
-            watch.incomplete =
-                !watch.has_folder() || loaded.is_err() && folder::config_file(&self.dir).is_some();
+            // An invalid configuration or bundle may refer to files in any folder, which may not exist yet.
+            let has_more =
+                || folder::config_file(&self.dir).is_some() || folder::has_bundle(&self.dir);
+            watch.incomplete = !watch.has_folder() || loaded.is_err() && has_more();
             // Files that are newly watched may have changed since they were read.
             match &loaded {
                 Ok(found) if watch.also(found.files.values()) => {}
@@ -142,6 +144,7 @@ impl Dev {
             None => builder.engine(Engine::within(listener.clone(), None, None)),
         };
         let gateway = builder.build_now()?;
+        gateway.control().run_schedules();
         let mut inherited = Inherited::of_process();
         let listen = listeners(&config, &loaded.base_dir, loaded.source.as_deref())?;
         // A browser that is quicker than the first revision waits for it.
@@ -220,7 +223,7 @@ impl Turn<'_> {
             // A configuration lists its modules explicitly.
             let left_out = match loaded.source {
                 Some(_) => Vec::new(),
-                None => folder::left_out(&loaded.base_dir),
+                None => folder::left_out(&loaded.base_dir, &loaded.files),
             };
             for line in left_out.iter().filter(|line| !self.left_out.contains(line)) {
                 eprintln!("{line}");
@@ -234,7 +237,13 @@ impl Turn<'_> {
             }
         }
         let before = self.gateway.control().state();
-        let taken = loaded.and_then(|loaded| take_over(self.gateway, self.server, &loaded));
+        let taken = loaded.and_then(|loaded| {
+            let taken = take_over(self.gateway, self.server, &loaded);
+            taken.map_err(|error| match &loaded.resources {
+                Some(resources) => relocate(error, resources, &loaded.files),
+                None => error,
+            })
+        });
         if let Some(admin) = self.admin {
             admin.set_reload(taken.as_ref().copied().map_err(ToString::to_string));
             if taken.is_ok() {

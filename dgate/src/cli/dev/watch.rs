@@ -4,7 +4,7 @@
 use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// One save causes several events, and several files are often saved together.
@@ -13,7 +13,7 @@ const QUIET: Duration = Duration::from_millis(50);
 /// Maximum total time to wait for the end of consecutive events.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// The time between two attempts to load a configuration whose files are unknown.
+/// The minimum time between two attempts to load a configuration whose files are unknown.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Watches folders, as described at the top of this file.
@@ -26,6 +26,8 @@ pub(super) struct Watch {
     send: mpsc::Sender<()>,
     events: mpsc::Receiver<()>,
     folders: BTreeSet<PathBuf>,
+    /// The start of the last attempt to load the folder.
+    renewed: Instant,
     /// Whether a change may happen in a folder that is not watched.
     pub(super) incomplete: bool,
 }
@@ -41,6 +43,7 @@ impl Watch {
             send,
             events,
             folders: BTreeSet::new(),
+            renewed: Instant::now(),
             incomplete: false,
         };
         watch.add(dir).map_err(std::io::Error::other)?;
@@ -50,6 +53,7 @@ impl Watch {
     /// Watches the folders that have the known paths now. A watch stays with its folder, and builds delete or rename
     /// folders and create new ones.
     pub(super) fn renew(&mut self) {
+        self.renewed = Instant::now();
         if let Some(working) = &self.working {
             // Relative paths would refer to the old folder too.
             let _ = std::env::set_current_dir(working);
@@ -112,9 +116,11 @@ impl Watch {
     /// Waits for a change and for the end of its events. An incomplete watch can miss changes, so it returns after a
     /// short time in any case.
     pub(super) async fn changed(&mut self) {
+        // An attempt that runs esbuild is slow, and attempts should take a small share of the time.
+        let pause = RETRY.max(self.renewed.elapsed() * 3).min(RETRY * 10);
         tokio::select! {
             _ = self.events.recv() => {}
-            () = tokio::time::sleep(RETRY), if self.incomplete => return,
+            () = tokio::time::sleep(pause), if self.incomplete => return,
         }
         let more = async {
             while let Ok(Some(())) = tokio::time::timeout(QUIET, self.events.recv()).await {}

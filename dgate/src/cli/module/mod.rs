@@ -1,5 +1,6 @@
 //! `dgate module`: tools for authors of modules.
 
+mod build;
 mod run;
 mod secrets;
 mod show;
@@ -10,7 +11,8 @@ mod types;
 pub(super) use show::{Texts, problem, report};
 pub(super) use sources::listed;
 
-use super::complain;
+use super::bundler::NOT_BUNDLED;
+use super::{INVALID, complain};
 use crate::start::Builder;
 use clap::Subcommand;
 use std::io::ErrorKind;
@@ -24,10 +26,17 @@ pub(super) enum Module {
     /// With --out, they are written to a folder, together with a tsconfig.json if there is none. An editor or `tsc`
     /// then checks the modules there.
     Types(types::Types),
+    /// Bundle a module with the files and npm packages that it imports
+    ///
+    /// The result is one JavaScript file with an inline source map, for `source_file` in the configuration of `dgate
+    /// serve`. The other commands bundle by themselves. It needs esbuild, from node_modules/.bin or the PATH.
+    ///
+    /// The exit code is 78 if the module has errors.
+    Build(build::Build),
     /// Send one request through a module and print the response
     ///
     /// The gateway runs in this process without a listener, and has one route with this module. The module can import
-    /// files beside it. Without --upstream, an echo answers the requests that the module does not answer.
+    /// files and npm packages. Without --upstream, an echo answers the requests that the module does not answer.
     ///
     /// The response goes to stdout, log lines and exceptions go to stderr. The exit code is 1 if the module failed, and
     /// 78 if it does not compile.
@@ -45,10 +54,16 @@ impl Module {
     pub(super) fn run(self, program: &Builder) -> ExitCode {
         let ran = match self {
             Self::Types(types) => types.run().map(|()| ExitCode::SUCCESS),
+            Self::Build(build) => build.run(),
             Self::Run(run) => runtime().and_then(|runtime| runtime.block_on(run.run())),
             Self::Test(test) => test.run(program.only_plugins()),
         };
         ran.unwrap_or_else(|what| {
+            if let Some(errors) = what.strip_suffix(NOT_BUNDLED) {
+                eprint!("{errors}");
+                complain(NOT_BUNDLED, None);
+                return ExitCode::from(INVALID);
+            }
             complain(&what, None);
             ExitCode::FAILURE
         })

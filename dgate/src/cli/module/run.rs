@@ -7,6 +7,7 @@ use super::sources::{Sources, serving};
 use crate::cli::{INVALID, complain};
 use crate::gateway::{DGate, StartError};
 use crate::js::{Engine, MemorySecrets, Outside, Said};
+use crate::resource::{Key, Kind};
 use crate::start::demo;
 use bytes::Bytes;
 use dgate_core::{Body, Request, Response};
@@ -14,6 +15,7 @@ use http::{HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -44,6 +46,12 @@ pub(in crate::cli) struct Run {
     /// Host or host:port that `fetch` can reach, as in permissions.net; repeatable. By default, every public address
     #[arg(long = "permit-net", value_name = "HOST")]
     permit_net: Vec<String>,
+    /// Text for `env`; repeatable
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
+    /// Run the function `scheduled` once, instead of sending a request
+    #[arg(long, conflicts_with_all = ["request", "headers", "body", "upstream", "path"])]
+    scheduled: bool,
     #[command(flatten)]
     secrets: secrets::Options,
 }
@@ -72,6 +80,13 @@ fn field(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let name = name.trim().parse().map_err(|e| format!("{e}"))?;
     let value = HeaderValue::from_str(value.trim()).map_err(|e| format!("{e}"))?;
     Ok((name, value))
+}
+
+/// Parses `NAME=VALUE`.
+pub(super) fn variable(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    let (name, value) = parts.ok_or("a value is written `NAME=VALUE`")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Prints the log output of modules, and stores their errors.
@@ -122,9 +137,12 @@ impl Run {
             }
             Err(error) => return Err(error.to_string()),
         };
-        let request = self.request(body.into());
-        let Ok(response) = gateway.call(request).await;
-        let broken = printed(print(response).await)?;
+        let broken = if self.scheduled {
+            run_scheduled(&gateway, &name).await.err()
+        } else {
+            let Ok(response) = gateway.call(self.request(body.into())).await;
+            printed(print(response).await)?
+        };
         let failures = std::mem::take(&mut *listener.failed.lock());
         match failures.into_iter().next().or(broken) {
             Some(cause) => Err(cause),
@@ -158,14 +176,18 @@ impl Run {
         if !self.permit_net.is_empty() {
             permissions["net"] = json!(self.permit_net);
         }
-        let permissions = json!({"permissions": permissions});
-        let (modules, files) = sources.modules(|_| permissions.clone());
-        let bundle = json!({
+        let env: BTreeMap<_, _> = self.env.iter().cloned().collect();
+        let fields = json!({"permissions": permissions, "env": env});
+        let (modules, files) = sources.modules(|_| fields.clone());
+        let mut bundle = json!({
             "namespaces": [{"name": "default"}],
             "modules": modules,
             "services": [{"name": "upstream", "urls": [upstream]}],
             "routes": [{"name": name, "paths": [self.path], "service": "upstream", "modules": [name]}],
         });
+        if self.scheduled {
+            bundle["routes"] = json!([]);
+        }
         let engine = Engine::within(listener, None, Some(Arc::new(known)));
         let gateway = serving(DGate::builder().engine(engine), &bundle, &files)?;
         let snapshot = gateway.control().snapshot().load();
@@ -189,6 +211,15 @@ impl Run {
             .insert(axum::extract::ConnectInfo(peer));
         request
     }
+}
+
+async fn run_scheduled(gateway: &DGate, name: &str) -> Result<(), String> {
+    let key = Key::new(Kind::Module, "default", name);
+    let module = gateway.control().snapshot().load().module(&key);
+    let module = module.ok_or_else(|| format!("module `{name}` does not exist"))?;
+    let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
+    let run = tokio::task::spawn_blocking(move || module.run_scheduled("", now));
+    run.await.map_err(|error| error.to_string())?
 }
 
 /// Prints a response while it arrives. Returns the error if its body is incomplete.

@@ -1,35 +1,44 @@
 //! Shows errors of modules with the position, the source lines and a caret.
 
+use crate::cli::bundler::origin;
 use crate::config::{ConfigError, Diagnostic, Problem, Span};
 use crate::gateway::StartError;
 use crate::js::Fault;
 use dgate_typescript::frame;
 use regex::Regex;
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// A position in a stack trace: `at run (orders.ts:7:25)`, or at the end of a line.
 static PLACE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?m)([^\s()/]+\.(?:ts|js|mts|mjs)):(\d+):(\d+)\)?$").expect("the regex is valid")
+    Regex::new(r"(?m)([^\s()]+\.[cm]?[jt]sx?):(\d+):(\d+)\)?$").expect("the regex is valid")
 });
 
-/// Source files by their name in stack traces.
+/// The source files of modules. Stack traces have their names, and paths relative to them for the files of bundles.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli) struct Texts(HashMap<String, PathBuf>);
+pub(in crate::cli) struct Texts(Vec<PathBuf>);
 
 impl Texts {
     pub(in crate::cli) fn new(files: impl IntoIterator<Item = PathBuf>) -> Self {
-        let name = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), path));
-        Self(files.into_iter().filter_map(name).collect())
+        Self(files.into_iter().collect())
+    }
+
+    /// The file of a frame. A line of a package rarely explains an error.
+    fn file(&self, name: &str) -> Option<PathBuf> {
+        if name.contains("node_modules/") {
+            return None;
+        }
+        let named = self.0.iter().find(|path| path.ends_with(name)).cloned();
+        let mut near = self.0.iter().map(|path| path.with_file_name(name));
+        named.or_else(|| near.find(|path| path.is_file()))
     }
 
     /// The first position of a stack trace in one of the files: path and position, and the source lines.
     pub(in crate::cli) fn place(&self, trace: &str) -> Option<(String, String)> {
         PLACE.captures_iter(trace).find_map(|found| {
-            let path = self.0.get(&found[1])?;
+            let path = self.file(&found[1])?;
             let (line, column) = (found[2].parse().ok()?, found[3].parse().ok()?);
-            let lines = lines(path, line, column)?;
+            let lines = lines(&path, line, column)?;
             Some((format!("{}:{line}:{column}", path.display()), lines))
         })
     }
@@ -56,12 +65,13 @@ pub(in crate::cli) fn problem(
 }
 
 /// Formats an error of a module with its source lines.
-pub(in crate::cli) fn fault(file: &Path, fault: &Fault) -> String {
-    let Some((line, column)) = fault.position else {
+pub(in crate::cli) fn fault(file: &Path, source: &str, fault: &Fault) -> String {
+    let (file, position) = origin(file, source, fault.position);
+    let Some((line, column)) = position else {
         return format!("{}: {}", file.display(), fault.detail);
     };
     let text = format!("{}:{line}:{column}: {}", file.display(), fault.detail);
-    match lines(file, line, column) {
+    match lines(&file, line, column) {
         Some(lines) => format!("{text}\n{lines}"),
         None => text,
     }

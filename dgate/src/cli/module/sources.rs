@@ -1,9 +1,10 @@
 //! A module and the files beside it that it imports, as resources of a bundle.
 
 use super::show::Texts;
+use crate::cli::bundler::{Unread, bundle_module, family, relocate};
 use crate::config::{Files, Node};
 use crate::gateway::{DGate, Declared, StartError, apply_bundle};
-use crate::js::{InFile, LoadError, beside, family, siblings, unnameable};
+use crate::js::{InFile, LoadError, beside, siblings, unnameable};
 use crate::resource::{Language, Module};
 use crate::start::Builder;
 use serde_json::{Value, json};
@@ -16,13 +17,13 @@ pub(super) struct Sources(BTreeMap<String, (Option<PathBuf>, Module)>);
 
 impl Sources {
     /// Adds a file and its imports. Returns the name of the module, which defaults to the name of the file.
-    pub(super) fn add(&mut self, file: &Path, name: Option<String>) -> Result<String, LoadError> {
+    pub(super) fn add(&mut self, file: &Path, name: Option<String>) -> Result<String, Unread> {
         let mut first = None;
         for InFile { path, mut module } in family(file)? {
             let given = name.clone().filter(|_| first.is_none());
             if let (None, Some(why)) = (&given, unnameable(&path)) {
                 let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, why);
-                return Err(LoadError::Read { path, source });
+                return Err(LoadError::Read { path, source }.into());
             }
             module.name = given.unwrap_or(module.name);
             first.get_or_insert_with(|| module.name.clone());
@@ -38,7 +39,9 @@ impl Sources {
         name: &str,
         text: String,
     ) -> Result<(), String> {
-        let module = Module::new("default", name, Language::TypeScript, text);
+        let mut module = Module::new("default", name, Language::TypeScript, text);
+        bundle_module(&folder.join(format!("{name}.ts")), &mut module)
+            .map_err(|e| e.to_string())?;
         for file in siblings(&module).iter().filter_map(|s| beside(folder, s)) {
             let stem = file.file_stem().unwrap_or_default().to_string_lossy();
             if !self.0.contains_key(&*stem) {
@@ -95,6 +98,7 @@ pub(super) fn serving(
         source: None,
         prefix: "",
     };
-    apply_bundle(gateway.control(), &declared)?;
+    let applied = apply_bundle(gateway.control(), &declared);
+    applied.map_err(|error| relocate(error, declared.bundle, files))?;
     Ok(gateway)
 }

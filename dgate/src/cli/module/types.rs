@@ -18,7 +18,7 @@ const TSCONFIG: &str = r#"{
     "moduleDetection": "force",
     "allowImportingTsExtensions": true,
     "allowJs": true,
-    "resolveJsonModule": false,
+    "resolveJsonModule": true,
     "isolatedModules": true,
     "experimentalDecorators": true
   }

@@ -13,21 +13,27 @@ use crate::js::engine::channel::Channel;
 use crate::js::engine::glue::Glue;
 use crate::js::engine::operation::{Fail, Outcome};
 use crate::js::engine::raw::{self, Charge};
-use crate::js::engine::text::{coerced, decoded, text};
+use crate::js::engine::text::{Text, coerced, decoded, text};
 use crate::js::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use rquickjs::class::Trace;
-use rquickjs::function::Func;
-use rquickjs::{Class, Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Value};
+use rquickjs::convert::List;
+use rquickjs::function::{Func, This};
+use rquickjs::{
+    Class, Ctx, Exception, Function, JsLifetime, Object, Promise, Result, Symbol, Value,
+};
 use std::future::Future;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
 
 /// Smaller bodies are not counted, because the object around them needs as much memory.
 const COUNTED: usize = 1024;
+
+/// The description of the symbol of the method that returns `[bytes, content type]`, as in `blob.ts`.
+const EXTRACT: &str = "dgate.body";
 
 /// The bytes of a body. They count towards the memory limit while an object of the engine holds them.
 #[derive(Clone)]
@@ -211,8 +217,28 @@ impl<'js> BodyCell<'js> {
                     return Ok((Self::bytes(ctx, coerced(ctx, init)?.into())?, Some(FORM)));
                 }
             }
+            if let Some(extracted) = Self::extracted(ctx, object)? {
+                return Ok(extracted);
+            }
         }
         Ok((Self::bytes(ctx, coerced(ctx, init)?.into())?, Some(TEXT)))
+    }
+
+    /// The bytes and the type of a `Blob` or `FormData`. Their classes may not be loaded, so a method identifies them.
+    fn extracted(
+        ctx: &Ctx<'js>,
+        object: &Object<'js>,
+    ) -> Result<Option<(Self, Option<HeaderValue>)>> {
+        let method: Value = object.get(Symbol::new_global(ctx.clone(), EXTRACT)?)?;
+        let Some(method) = method.as_function() else {
+            return Ok(None);
+        };
+        let List((bytes, Text(kind))): List<(Value, Text)> =
+            method.call((This(object.clone()),))?;
+        let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
+        let kind = HeaderValue::from_str(&kind).ok();
+        let kind = kind.filter(|kind| !kind.is_empty());
+        Ok(Some((Self::bytes(ctx, bytes.into())?, kind)))
     }
 
     /// Whether JavaScript produces the body while it is sent. It may then still access the message.
@@ -346,8 +372,9 @@ impl<'js> BodyCell<'js> {
             }
             Content::Stream | Content::Bytes(_) => {
                 self.used = true;
+                // The chunks and the result are in the heap together. A full heap would fail other requests too.
                 let limit = match &*vm.current.borrow() {
-                    Some(call) => call.module.limits.memory,
+                    Some(call) => call.module.limits.memory / 2,
                     None => usize::MAX,
                 };
                 let glue = vm.glue()?;
@@ -392,7 +419,7 @@ impl<'js> BodyCell<'js> {
             .ok_or(rquickjs::Error::Unknown)?;
         let tee: Function = stream.get("tee")?;
         let [one, two]: [Object; 2] = {
-            let both: Vec<Object> = tee.call((rquickjs::function::This(stream),))?;
+            let both: Vec<Object> = tee.call((This(stream),))?;
             both.try_into().map_err(|_| rquickjs::Error::Unknown)?
         };
         self.source = Content::Stream;
@@ -475,6 +502,7 @@ impl<'js> OutBody<'js> {
             Self::Stream(stream) => {
                 let call = vm.call(ctx, "sending a stream")?;
                 let (channel, received) = Channel::new();
+                let body = super::sized::body_of(&stream, received)?;
                 call.sends(channel.clone());
                 let sink = Class::instance(
                     ctx.clone(),
@@ -487,7 +515,7 @@ impl<'js> OutBody<'js> {
                 let pumped: Value = glue.pump.call((stream, sink))?;
                 vm.background_begins(&call);
                 glue.until.call::<_, ()>((pumped, call.id as f64))?;
-                Ok(Body::new(received))
+                Ok(body)
             }
         }
     }

@@ -5,12 +5,15 @@ use super::incoming::Incoming;
 use super::json::{from_json, to_json};
 use super::request::Request;
 use super::response::Response;
+use super::{cf, env, next};
 use crate::js::engine::call::Call;
-use crate::js::engine::operation::throw_dom;
+use crate::js::engine::operation::{rejected, throw_dom};
 use crate::js::engine::text::replace_lone_escapes;
 use crate::js::engine::vm::{Vm, vm};
 use rquickjs::class::Trace;
-use rquickjs::{Array, Class, Ctx, Exception, IntoJs, JsLifetime, Object, Result, Value};
+use rquickjs::function::{Opt, This};
+use rquickjs::object::{Accessor, Property};
+use rquickjs::{Array, Class, Ctx, Exception, IntoJs, JsLifetime, Object, Promise, Result, Value};
 use std::sync::Arc;
 
 /// The argument of each hook.
@@ -33,6 +36,9 @@ pub struct Context<'js> {
     params: Option<Value<'js>>,
     client: Option<Value<'js>>,
     state: Option<Value<'js>>,
+    /// Whether the hook has passed a request on.
+    #[qjs(skip_trace)]
+    pub(crate) has_passed_on: bool,
 }
 
 impl<'js> Context<'js> {
@@ -53,6 +59,7 @@ impl<'js> Context<'js> {
             params: None,
             client: None,
             state: None,
+            has_passed_on: false,
         }
     }
 
@@ -80,6 +87,22 @@ impl<'js> Context<'js> {
             self.request = self.given(vm)?;
         }
         Ok(self.request.clone())
+    }
+
+    /// The request for a `fetch` handler.
+    pub(crate) fn handled(&mut self, vm: &Vm<'js>) -> Result<Class<'js, Request<'js>>> {
+        let request = self.request_in_place(vm)?.ok_or(rquickjs::Error::Unknown)?;
+        request.try_borrow_mut()?.set_handler(self.call.id);
+        Ok(request)
+    }
+
+    /// Records that the hook passes a request on. Returns its invocation and the request that it has got.
+    pub(super) fn passes_on(
+        &mut self,
+        vm: &Vm<'js>,
+    ) -> Result<(Arc<Call>, Option<Class<'js, Request<'js>>>)> {
+        self.has_passed_on = true;
+        Ok((self.call.clone(), self.given(vm)?))
     }
 
     /// The request, if JavaScript has neither accessed nor replaced it.
@@ -254,6 +277,16 @@ impl<'js> Context<'js> {
         }
         object.set("port", known.peer.map_or(0, |p| p.port()))?;
         tls(&ctx, &object, &self.call)?;
+        if self.call.module.mentions_cf {
+            let exchange = exchange.downgrade();
+            let get = move |ctx: Ctx<'js>| {
+                exchange
+                    .upgrade()
+                    .map(|exchange| cf::object(&ctx, &exchange))
+                    .transpose()
+            };
+            object.prop("cf", Accessor::new_get(get).configurable())?;
+        }
         let client = object.into_value();
         self.client = Some(client.clone());
         Ok(client)
@@ -354,6 +387,49 @@ impl<'js> Context<'js> {
         };
         self.state = Some(state.clone());
         Ok(state)
+    }
+
+    /// `env`: not enumerable, so that a logged `ctx` shows no secrets.
+    #[qjs(get, rename = "env")]
+    pub fn env(this: This<Class<'js, Self>>, ctx: Ctx<'js>) -> Result<Object<'js>> {
+        let values = this.0.try_borrow()?.call.module.env.clone();
+        env::object(&ctx, &*vm(&ctx)?, &values)
+    }
+
+    /// `env = …`: modules may use the name for a value of their own.
+    #[qjs(set, rename = "env")]
+    pub fn set_env(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        this.0
+            .prop("env", Property::from(value).writable().configurable())
+    }
+
+    /// `next(request, init)`
+    pub fn next(
+        this: This<Class<'js, Self>>,
+        ctx: Ctx<'js>,
+        input: Opt<Value<'js>>,
+        init: Opt<Value<'js>>,
+    ) -> Result<Promise<'js>> {
+        let vm = vm(&ctx)?;
+        let begin = || {
+            let input = match input.0.filter(|input| !input.is_undefined()) {
+                Some(input) => input,
+                None => this
+                    .0
+                    .try_borrow_mut()?
+                    .request_in_place(&vm)?
+                    .into_js(&ctx)?,
+            };
+            next::begin(&ctx, &vm, &this.0, Request::of(&ctx, input, init.0)?)
+        };
+        begin().or_else(|error| rejected(&ctx, error))
+    }
+
+    /// `passThroughOnException()`
+    #[qjs(rename = "passThroughOnException")]
+    pub fn pass_through_on_exception(&mut self, ctx: Ctx<'js>) -> Result<()> {
+        let given = self.given(&*vm(&ctx)?)?;
+        next::pass_through(&ctx, &self.call, given)
     }
 
     /// `waitUntil(promise)`

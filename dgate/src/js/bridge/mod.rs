@@ -3,19 +3,24 @@
 
 pub(super) mod body;
 mod budget;
+pub(super) mod cf;
 pub(super) mod class;
 pub(super) mod coding;
 mod contents;
 pub(super) mod context;
+pub(super) mod env;
 pub(super) mod framing;
 mod headers;
 mod idle;
 pub(super) mod incoming;
 mod json;
 pub(super) mod message;
+pub(super) mod next;
+pub(super) mod operation;
 pub(super) mod request;
 pub(super) mod response;
 mod signal;
+mod sized;
 mod streams;
 pub(super) mod tape;
 pub(super) mod validators;

@@ -1,13 +1,14 @@
 //! `Request` (WHATWG Fetch §5.4).
 
 use super::body::{BodyCell, OutBody};
+use super::budget::Budget;
 use super::class::{Init, New, downcast};
 use super::coding::Coding;
 use super::framing::{self, unframe};
 use super::headers::{Headers, HeadersCell, map_of};
 use super::incoming::{Incoming, absolute};
 use super::whole::How;
-use super::{message, signal};
+use super::{cf, message, signal};
 use crate::js::engine::text::coerced;
 use crate::js::engine::vm::{Vm, vm};
 use dgate_core::Body;
@@ -15,10 +16,14 @@ use dgate_core::exchange::WeakExchange;
 use http::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue, TE, UPGRADE};
 use http::{Method, Uri};
 use rquickjs::class::Trace;
-use rquickjs::function::Opt;
+use rquickjs::function::{Opt, This};
+use rquickjs::object::Property;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Promise, Result, Value};
 use std::sync::Arc;
 use url::Url;
+
+/// The largest declared length of an upload that is kept for another call of `ctx.next`.
+const REPEATED: u64 = 1024 * 1024;
 
 /// The global class `Request`.
 #[derive(Trace, JsLifetime)]
@@ -39,6 +44,27 @@ pub struct Request<'js> {
     /// See [`Incoming::body_gone`]. Such a request cannot be sent.
     #[qjs(skip_trace)]
     body_gone: bool,
+    /// Set for the request of a `fetch` handler, and for requests that are made from it.
+    #[qjs(skip_trace)]
+    pub(super) handled: Option<Arc<Handled>>,
+}
+
+/// The handler from whose request another one is made.
+pub(super) struct Handled {
+    /// The id of its invocation.
+    pub(super) call: u64,
+    url: String,
+}
+
+impl Handled {
+    pub(super) fn is_for_host_of(&self, url: &str) -> bool {
+        let host = |url| {
+            Url::parse(url)
+                .ok()
+                .map(|url| (url.host().map(|host| host.to_owned()), url.port()))
+        };
+        self.url == url || host(&*self.url).is_some_and(|own| Some(own) == host(url))
+    }
 }
 
 /// How `fetch` handles redirects.
@@ -92,7 +118,51 @@ impl<'js> Request<'js> {
             redirect: Redirect::Follow,
             client: None,
             body_gone: false,
+            handled: None,
         }
+    }
+
+    /// Marks the client's request as that of the `fetch` handler with this invocation.
+    pub(super) fn set_handler(&mut self, call: u64) {
+        let url = self.href();
+        self.handled = Some(Arc::new(Handled { call, url }));
+    }
+
+    /// The head of the client's request, with an empty body. `None` for another request.
+    pub(super) fn head(&self) -> Option<Replaced> {
+        let Address::Origin { uri, .. } = &self.url else {
+            return None;
+        };
+        let mut headers = self.header_map();
+        super::coding::set_mark(&mut headers, false);
+        Some(Replaced {
+            method: self.method.clone(),
+            uri: uri.clone(),
+            headers,
+            body: Body::empty(),
+        })
+    }
+
+    /// Takes this request for the rest of the route. A body of the client is kept for another call while there is room.
+    pub(super) fn pass_on(
+        &mut self,
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+        original: &Self,
+    ) -> Result<Replaced> {
+        let is_same = self.href() == original.href();
+        let mut sent = self.replace_with(ctx, vm, original, false, |body| {
+            if let OutBody::Native(cursor) = body
+                && http_body::Body::size_hint(cursor).lower() <= REPEATED
+            {
+                cursor.count(&Budget::of(ctx, vm));
+            }
+        })?;
+        // Parsing the URL may have changed its spelling.
+        if let (true, Address::Origin { uri, .. }) = (is_same, &original.url) {
+            sent.uri = uri.clone();
+        }
+        Ok(sent)
     }
 
     /// The client's request for a hook.
@@ -125,6 +195,7 @@ impl<'js> Request<'js> {
         let mut copy = Self::at(self.method.clone(), url, self.header_map());
         (copy.signal, copy.client) = (self.signal.clone(), self.client.clone());
         (copy.redirect, copy.body_gone) = (self.redirect, self.body_gone);
+        copy.handled.clone_from(&self.handled);
         copy
     }
 
@@ -170,6 +241,7 @@ impl<'js> Request<'js> {
             let model = model.try_borrow()?;
             (request.signal, request.client) = (model.signal.clone(), model.client.clone());
             request.body_gone |= model.body_gone;
+            request.handled.clone_from(&model.handled);
         } else if let Some(signal) = init.get("signal")? {
             request.signal = match signal.as_object() {
                 None if signal.is_null() => None,
@@ -248,6 +320,18 @@ impl<'js> Request<'js> {
         original: &Self,
         keep: bool,
     ) -> Result<Replaced> {
+        self.replace_with(ctx, vm, original, keep, |_| {})
+    }
+
+    /// Like [`Self::replace`]. `inspect` sees the body before it leaves the engine.
+    fn replace_with(
+        &mut self,
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+        original: &Self,
+        keep: bool,
+        inspect: impl FnOnce(&OutBody<'js>),
+    ) -> Result<Replaced> {
         let url = self.href();
         let url = Url::parse(&url).map_err(|e| Exception::throw_type(ctx, &not_absolute(e)))?;
         let target = &url[url::Position::BeforePath..url::Position::AfterQuery];
@@ -289,7 +373,9 @@ impl<'js> Request<'js> {
                 }
             }
         });
-        let body = message::request(&mut headers, self.body.take(ctx)?).into_body(ctx, vm)?;
+        let body = message::request(&mut headers, self.body.take(ctx)?);
+        inspect(&body);
+        let body = body.into_body(ctx, vm)?;
         framing::declare_empty(&self.method, &mut headers, &body);
         Ok(Replaced {
             method: self.method.clone(),
@@ -382,6 +468,25 @@ impl<'js> Request<'js> {
         let signal = signal::of_client(&ctx, self.client.as_ref().and_then(WeakExchange::upgrade))?;
         self.signal = Some(signal.clone());
         Ok(signal)
+    }
+
+    /// `cf`: exists in the client's request, and in requests that are made from it.
+    #[qjs(get, rename = "cf", configurable)]
+    pub fn cf(&self, ctx: Ctx<'js>, this: This<Object<'js>>) -> Result<Option<Object<'js>>> {
+        let Some(exchange) = self.client.as_ref().and_then(WeakExchange::upgrade) else {
+            return Ok(None);
+        };
+        let cf = cf::object(&ctx, &exchange)?;
+        this.0
+            .prop("cf", Property::from(cf.clone()).writable().configurable())?;
+        Ok(Some(cf))
+    }
+
+    /// `cf = …`
+    #[qjs(set, rename = "cf")]
+    pub fn set_cf(&self, this: This<Object<'js>>, value: Value<'js>) -> Result<()> {
+        this.0
+            .prop("cf", Property::from(value).writable().configurable())
     }
 
     /// `redirect`

@@ -336,11 +336,11 @@ impl<'js> Response<'js> {
         }
     }
 
-    /// `url`
+    /// `url`, without a fragment
     #[qjs(get, rename = "url", enumerable, configurable)]
     pub fn url(&self) -> String {
         match &self.kind {
-            Kind::Fetched { url, .. } => url.clone(),
+            Kind::Fetched { url, .. } => url.split('#').next().unwrap_or_default().to_owned(),
             _ => String::new(),
         }
     }

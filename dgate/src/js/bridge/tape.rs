@@ -414,6 +414,11 @@ impl Spare {
         (cursor, spare)
     }
 
+    /// Whether anything has been read from the body.
+    pub(crate) fn is_touched(&self) -> bool {
+        self.0.as_ref().is_some_and(|tape| tape.lock().length > 0)
+    }
+
     /// The whole body, if it is still available.
     pub(crate) fn take(self) -> Option<Body> {
         match &self.0 {

@@ -1,6 +1,6 @@
 //! `dgate/cache`: a size-limited cache per namespace in the memory of this node.
 
-use crate::js::engine::cache::Cache;
+use crate::js::engine::cache::{Cache, Key};
 use crate::js::engine::text::{Text, coerced};
 use crate::js::engine::vm::vm;
 use dgate_core::units;
@@ -8,8 +8,10 @@ use rquickjs::function::{Func, Opt};
 use rquickjs::{Ctx, Exception, Object, Result, Value};
 use std::time::Duration;
 
+const API: &str = "dgate/cache";
+
 /// Maximum size of a value.
-const LARGEST: usize = 1024 * 1024;
+pub(super) const LARGEST: usize = 1024 * 1024;
 
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("cacheGet", Func::from(get))?;
@@ -17,19 +19,22 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("cacheDelete", Func::from(delete))
 }
 
-fn of(ctx: &Ctx<'_>) -> Result<Cache> {
-    Ok(vm(ctx)?.call(ctx, "dgate/cache")?.module.cache.clone())
+/// The store of the current namespace. `api` is the name of the caller in errors.
+pub(super) fn of(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
+    Ok(vm(ctx)?.call(ctx, api)?.module.cache.clone())
 }
 
-fn writable(ctx: &Ctx<'_>) -> Result<Cache> {
-    let call = vm(ctx)?.call(ctx, "dgate/cache")?;
-    let allowed = call.may_write("changing dgate/cache");
+/// Like [`of`], but it fails in a shadow copy of a request.
+pub(super) fn writable(ctx: &Ctx<'_>, api: &str) -> Result<Cache> {
+    let call = vm(ctx)?.call(ctx, api)?;
+    let allowed = call.may_write(&format!("changing {api}"));
     allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
     Ok(call.module.cache.clone())
 }
 
 fn get(ctx: Ctx<'_>, Text(key): Text) -> Result<Option<String>> {
-    Ok(of(&ctx)?.0.get(&*key).map(|(json, _)| json.to_string()))
+    let entry = of(&ctx, API)?.0.get(&Key::Value(key.into()));
+    Ok(entry.map(|(json, _)| String::from_utf8_lossy(&json).into_owned()))
 }
 
 fn set<'js>(ctx: Ctx<'js>, Text(key): Text, Text(json): Text, ttl: Opt<Value<'js>>) -> Result<()> {
@@ -40,12 +45,13 @@ fn set<'js>(ctx: Ctx<'js>, Text(key): Text, Text(json): Text, ttl: Opt<Value<'js
         ));
     }
     let ttl = duration(&ctx, ttl.0)?;
-    writable(&ctx)?.0.insert(key.into(), (json.into(), ttl));
+    let entry = (json.as_bytes().into(), ttl);
+    writable(&ctx, API)?.0.insert(Key::Value(key.into()), entry);
     Ok(())
 }
 
 fn delete(ctx: Ctx<'_>, Text(key): Text) -> Result<()> {
-    writable(&ctx)?.0.invalidate(&*key);
+    writable(&ctx, API)?.0.invalidate(&Key::Value(key.into()));
     Ok(())
 }
 

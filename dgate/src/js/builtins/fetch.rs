@@ -3,16 +3,16 @@
 //! If a module has no permission for a target, the client connects only to public addresses. It checks them after the
 //! name was resolved, for the first request and for every redirect.
 
-use crate::js::bridge::class::instance;
 use crate::js::bridge::coding::narrow;
-use crate::js::bridge::framing;
 use crate::js::bridge::message::Received;
+use crate::js::bridge::operation::{self, Answer};
 use crate::js::bridge::request::{Redirect, Request};
 use crate::js::bridge::response::Response;
 use crate::js::bridge::validators::restore_if_match;
+use crate::js::bridge::{framing, next};
 use crate::js::engine::call::Call;
 use crate::js::engine::meta::Meta;
-use crate::js::engine::operation::{Fail, IntoObject, Outcome, rejected};
+use crate::js::engine::operation::{Fail, Outcome, rejected};
 use crate::js::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
@@ -26,20 +26,6 @@ use url::Url;
 
 /// Maximum number of redirects, as in the Fetch standard.
 const REDIRECTS: usize = 20;
-
-/// The response to a `fetch`.
-pub(crate) struct Answer {
-    pub(crate) response: dgate_core::Response,
-    pub(crate) url: String,
-    pub(crate) redirected: bool,
-}
-
-impl IntoObject for Answer {
-    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        let response = Response::fetched(self.response, self.url, self.redirected);
-        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
-    }
-}
 
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("heed", Func::from(heed))?;
@@ -62,20 +48,13 @@ fn fetch<'js>(
 
 /// Starts a `fetch`. JavaScript has no access to the request, except to its signal.
 fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result<Promise<'js>> {
-    let Some(signal) = request.signal_if_any() else {
-        let (call, work) = work(ctx, vm, &mut request)?;
-        return Ok(vm.start(ctx, &call, work.run())?.1);
-    };
-    let signal = Object::from_value(signal)?;
-    if signal.get("aborted")? {
-        return Err(ctx.throw(signal.get("reason")?));
+    if let Some(context) = next::handler_of(ctx, vm, &request)? {
+        return next::begin(ctx, vm, &context, request);
     }
-    let (call, work) = work(ctx, vm, &mut request)?;
-    let (operation, answer) = vm.start_cancellable(ctx, &call, work.run())?;
-    let glue = vm.glue()?;
-    glue.abortable
-        .call::<_, ()>((signal, operation as f64, answer.clone()))?;
-    Ok(answer)
+    operation::begin(ctx, vm, request.signal_if_any(), || {
+        let (call, work) = work(ctx, vm, &mut request)?;
+        Ok((call, work.run()))
+    })
 }
 
 /// Lets the signal of a `fetch` also end the reading of the response body.
@@ -125,6 +104,10 @@ struct Work {
 
 impl Work {
     async fn run(mut self) -> Outcome {
+        if self.url.scheme() == "data" {
+            return of_data(&self.url, &self.method)
+                .unwrap_or_else(|| failed("the `data:` URL is invalid"));
+        }
         let mut followed = 0;
         loop {
             let response = match self.send().await {
@@ -284,6 +267,26 @@ impl Work {
         let module = &self.owner.module.name;
         format!(": add `{address}:{port}` to `permissions.net` of module `{module}`")
     }
+}
+
+/// The response in a `data:` URL.
+fn of_data(url: &Url, method: &Method) -> Option<Outcome> {
+    let url = &url[..url::Position::AfterQuery];
+    let data = data_url::DataUrl::process(url).ok()?;
+    let (bytes, _) = data.decode_to_vec().ok()?;
+    let body = if method == Method::HEAD {
+        Body::empty()
+    } else {
+        Body::from(bytes)
+    };
+    let mut response = dgate_core::Response::new(body);
+    let kind = HeaderValue::try_from(data.mime_type().to_string()).ok()?;
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    Some(Outcome::Object(Box::new(Answer {
+        response,
+        url: url.to_owned(),
+        redirected: false,
+    })))
 }
 
 fn failed(message: &str) -> Outcome {

@@ -1,166 +1,188 @@
-//! The built-in JavaScript modules, which are compiled once per process and loaded in every slot, and their native
-//! functions.
+//! The built-in JavaScript modules and their native functions. `table` lists them, and `compiled` has their code.
 //!
-//! [`MODULES`] is their only list. User modules can import `dgate`, `dgate/state` and the other names with a slash.
-//! Names with a colon are internal.
+//! Every slot loads a few of them. The others are *optional*: a slot loads one when a module imports it or reads one of
+//! its globals, so they cost nothing until then.
 
+#[macro_use]
+mod builtin;
 mod cache;
+mod caches;
+mod compiled;
 pub(super) mod crypto;
-pub(super) mod fetch;
+mod fetch;
 pub(super) mod host;
+mod html;
+mod intl;
+mod node;
 mod secrets;
 mod state;
+mod table;
 mod web;
+pub(super) mod workers;
 
-use crate::js::engine::code::Install;
-use crate::js::engine::imports;
 use crate::js::engine::raw::{self, Bytecode};
 use crate::js::engine::text::Text;
+use crate::js::engine::vm::vm;
+use builtin::Builtin;
 use rquickjs::function::Func;
-use rquickjs::{CaughtError, Context, Ctx, Error, Module, Object, Result, Runtime, Value};
-use std::collections::HashMap;
-use std::sync::OnceLock;
+use rquickjs::module::Declared;
+use rquickjs::{Ctx, Error, Module, Object, Result, Value};
+use std::collections::BTreeSet;
+pub(super) use table::TEST;
+use table::{RUNTIME, all, find};
 
-/// The module that imports all others. It exports the functions that Rust calls.
-const RUNTIME: &str = "dgate:runtime";
+/// The most bytes of stack below the evaluation of an optional module.
+const DEEPEST: usize = 768 * 1024;
 
-/// Only tests may import this module. Its native functions are in `testing`.
-pub(super) const TEST: &str = "dgate/test";
-
-/// All built-in modules. A slot installs their native functions in this order.
-#[rustfmt::skip]
-const MODULES: &[Builtin] = &[
-    module("dgate:native", "export default globalThis.__native; delete globalThis.__native;"),
-    module(RUNTIME, include_str!("runtime.js")).natives(&[host::install, fetch::install]),
-    module("dgate:stack", include_str!("stack.js")),
-    module("dgate:timers", include_str!("timers.js")),
-    module("dgate:idl", include_str!("web/idl.js")),
-    module("dgate:contents", include_str!("web/contents.js")),
-    module("dgate:console", include_str!("web/console.js")),
-    module("dgate:url", include_str!("web/url.js")),
-    module("dgate:encoding", include_str!("web/encoding.js")),
-    module("dgate:events", include_str!("web/events.js")),
-    module("dgate:clone", include_str!("web/clone.js")),
-    module("dgate:queue", include_str!("web/queue.js")),
-    module("dgate:writable", include_str!("web/writable.js")),
-    module("dgate:streams", include_str!("web/streams.js")),
-    module("dgate:transform", include_str!("web/transform.js")),
-    module("dgate:finalization", include_str!("web/finalization.js")),
-    module("dgate:web", include_str!("web/web.js")).natives(&[web::install]),
-    module("dgate:webcrypto", include_str!("crypto/crypto.js")).natives(&[crypto::install]),
-    module("dgate", include_str!("dgate.js")).exports(&["sleep", "retry"]),
-    module("dgate/cache", include_str!("cache.js")).natives(&[cache::install]).exports(&["get", "set", "delete"]),
-    module("dgate/crypto", include_str!("crypto/dgate_crypto.js"))
-        .exports(&["createHash", "createHmac", "randomBytes", "randomInt", "randomUUID", "timingSafeEqual"]),
-    module("dgate/secrets", include_str!("secrets.js")).natives(&[secrets::install]).exports(&["get"]),
-    module("dgate/state", include_str!("state.js")).natives(&[state::install]).exports(&["collection"]),
-    #[cfg(feature = "cli")]
-    module(TEST, include_str!("test.js"))
-        .exports(&["test", "it", "describe", "beforeEach", "afterEach", "expect", "gateway", "upstream", "mockFetch"]),
-];
-
-/// A built-in module.
-struct Builtin {
-    name: &'static str,
-    source: &'static str,
-    natives: &'static [Install],
-    /// What user modules may import, to check imports before anything runs. Empty for internal modules.
-    exports: &'static [&'static str],
-}
-
-const fn module(name: &'static str, source: &'static str) -> Builtin {
-    Builtin {
-        name,
-        source,
-        natives: &[],
-        exports: &[],
-    }
-}
-
-impl Builtin {
-    const fn natives(self, natives: &'static [Install]) -> Self {
-        Self { natives, ..self }
-    }
-
-    const fn exports(self, exports: &'static [&'static str]) -> Self {
-        Self { exports, ..self }
-    }
-}
-
-fn find(name: &str) -> Option<&'static Builtin> {
-    MODULES.iter().find(|module| module.name == name)
-}
-
-/// The names that all user modules may import.
+/// The names of DGate's own modules that all user modules may import.
 pub(super) fn public() -> impl Iterator<Item = &'static str> {
-    let names = MODULES.iter().map(|module| module.name);
-    names.filter(|name| exports(name, false).is_some())
+    let public = all().filter(|module| module.is_public && module.name != TEST);
+    public
+        .map(|module| module.name)
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+}
+
+/// The names of the modules of Node that exist, without `node:`.
+pub(crate) fn node_modules() -> impl Iterator<Item = &'static str> {
+    all()
+        .filter_map(|module| module.node)
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+}
+
+/// The module that a user module, or a test if `test` is set, gets with this import.
+fn importable(name: &str, test: bool) -> Option<&'static Builtin> {
+    let module = find(name)?;
+    let is_allowed = module.name != name || module.is_public && (test || name != TEST);
+    is_allowed.then_some(module)
 }
 
 /// The exports of a built-in module. `None` if a user module, or a test if `test` is set, may not import this name.
-pub(super) fn exports(name: &str, test: bool) -> Option<&'static [&'static str]> {
-    let exports = find(name)?.exports;
-    (!exports.is_empty() && (test || name != TEST)).then_some(exports)
+pub(super) fn exports(name: &str, test: bool) -> Option<&'static BTreeSet<String>> {
+    importable(name, test).map(compiled::exports)
 }
 
 /// Whether there is a built-in module with this name.
 pub(super) fn exists(name: &str) -> bool {
-    codes().contains_key(name)
+    find(name).is_some()
 }
 
 /// The code of a built-in module.
 pub(super) fn code(name: &str) -> Option<&'static Bytecode> {
-    codes().get(name)
+    find(name).map(compiled::code)
 }
 
-/// The code of [`RUNTIME`].
+/// The code of the module that a slot loads first.
 pub(super) fn runtime() -> &'static Bytecode {
-    codes()
-        .get(RUNTIME)
-        .expect("it is in the list above, and all of the list was compiled")
+    code(RUNTIME).expect("it is in the table")
 }
 
-fn codes() -> &'static HashMap<&'static str, Bytecode> {
-    static CODES: OnceLock<HashMap<&'static str, Bytecode>> = OnceLock::new();
-    // A source that does not compile fails in the first test that creates a slot.
-    CODES.get_or_init(|| compile().unwrap_or_else(|error| panic!("our own JavaScript: {error}")))
-}
-
-fn compile() -> std::result::Result<HashMap<&'static str, Bytecode>, String> {
-    let runtime = Runtime::new().map_err(|e| e.to_string())?;
-    imports::set(
-        &runtime,
-        |_, name| Some(name.to_owned()),
-        |ctx, name| Some(Module::declare(ctx.clone(), name, find(name)?.source)),
-    );
-    let context = Context::full(&runtime).map_err(|e| e.to_string())?;
-    context.with(|ctx| {
-        let one = |module: &Builtin| match raw::compile(&ctx, module.name, module.source, false) {
-            Ok((_, code)) => Ok((module.name, code)),
-            Err(e) => Err(format!(
-                "{}: {}",
-                module.name,
-                CaughtError::from_error(&ctx, e)
-            )),
-        };
-        MODULES.iter().map(one).collect()
-    })
-}
-
-/// Loads a built-in module and returns its exports.
-fn load<'js>(ctx: Ctx<'js>, Text(name): Text) -> Result<Object<'js>> {
-    let code = code(&name).ok_or_else(|| Error::new_loading(&name))?;
-    let (module, evaluated) = raw::load(&ctx, code)?.eval()?;
-    match evaluated.result::<Value>() {
-        Some(result) => result.and_then(|_| module.namespace()),
-        // No built-in module waits at its top level.
-        None => Err(Error::new_loading(&name)),
+/// Compiles the optional modules that a source probably uses, so that its first request does not wait for that.
+pub(super) fn prepare_for(source: &str) {
+    for module in all() {
+        let mut words = module.globals.iter().chain(module.hints);
+        if words.any(|word| memchr::memmem::find(source.as_bytes(), word.as_bytes()).is_some()) {
+            compiled::prepare(module);
+        }
     }
 }
 
-/// Installs the native functions on `native`.
+/// The name of the built-in module to which an import in the module `base` refers.
+pub(super) fn resolve(ctx: &Ctx<'_>, base: &str, name: &str, test: bool) -> Option<&'static str> {
+    // Names of user modules start with `./`. Built-in modules may import internal ones.
+    let module = match base.starts_with("./") {
+        true => importable(name, test)?,
+        false => find(name)?,
+    };
+    // The engine would abort the process if it had to link a module that it is evaluating.
+    let is_running = matches!(vm(ctx).ok()?.optional.borrow().get(module.name), Some(None));
+    (!is_running).then_some(module.name)
+}
+
+/// Loads a built-in module for an import. An optional one is evaluated at once, so that it exists only once in a slot,
+/// also if one of its globals is read before the importing module runs.
+pub(super) fn import<'js>(ctx: &Ctx<'js>, name: &str) -> Option<Result<Module<'js, Declared>>> {
+    let module = find(name)?;
+    Some(match module.is_optional {
+        true => evaluate(ctx, module).map(|(declared, _)| declared),
+        false => raw::load(ctx, compiled::code(module)),
+    })
+}
+
+fn evaluate<'js>(
+    ctx: &Ctx<'js>,
+    module: &'static Builtin,
+) -> Result<(Module<'js, Declared>, Object<'js>)> {
+    let vm = vm(ctx)?;
+    // Each evaluation starts the stack limit of the engine anew.
+    if vm.stack_used() > DEEPEST {
+        return Err(rquickjs::Exception::throw_range(
+            ctx,
+            "Maximum call stack size exceeded",
+        ));
+    }
+    // A type check of rquickjs leaves its exception behind, and loading would fail with it.
+    drop(ctx.catch());
+    vm.optional
+        .borrow_mut()
+        .insert(module.name.to_owned(), None);
+    let run = || {
+        let declared = raw::load(ctx, compiled::code(module))?;
+        let (evaluated, promise) = declared.clone().eval()?;
+        // No built-in module waits at its top level.
+        let ended = promise.result::<Value>();
+        ended.ok_or_else(|| Error::new_loading(module.name))??;
+        Ok((declared, evaluated.namespace()?))
+    };
+    let result: Result<(_, Object)> = run();
+    let mut optional = vm.optional.borrow_mut();
+    match &result {
+        Ok((_, exports)) => optional.insert(module.name.to_owned(), Some(exports.clone())),
+        Err(_) => optional.remove(module.name),
+    };
+    result
+}
+
+/// The exports of an optional module.
+pub(super) fn load<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Object<'js>> {
+    let known = vm(ctx)?.optional.borrow().get(name).cloned();
+    match (known, find(name)) {
+        (Some(Some(exports)), _) => Ok(exports),
+        (None, Some(module)) => evaluate(ctx, module).map(|(_, exports)| exports),
+        _ => Err(Error::new_loading(name)),
+    }
+}
+
+fn load_by_name(ctx: Ctx<'_>, Text(name): Text) -> Result<Object<'_>> {
+    load(&ctx, &name)
+}
+
+/// The native functions of an optional module.
+fn natives(ctx: Ctx<'_>, Text(name): Text) -> Result<Object<'_>> {
+    let module = find(&name).ok_or_else(|| Error::new_loading(&name))?;
+    let object = Object::new(ctx.clone())?;
+    module
+        .natives
+        .iter()
+        .try_for_each(|install| install(&ctx, &object))?;
+    Ok(object)
+}
+
+/// The globals of the optional modules. Each list starts with the name of its module.
+fn globals() -> Vec<Vec<&'static str>> {
+    let modules = all().filter(|module| !module.globals.is_empty());
+    modules
+        .map(|module| [&[module.name], module.globals].concat())
+        .collect()
+}
+
+/// Installs the native functions that every slot has on `native`.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("load", Func::from(load))?;
-    let mut natives = MODULES.iter().flat_map(|module| module.natives);
-    natives.try_for_each(|install| install(ctx, native))
+    native.set("load", Func::from(load_by_name))?;
+    native.set("natives", Func::from(natives))?;
+    native.set("globals", Func::from(globals))?;
+    let base = all().filter(|module| !module.is_optional);
+    base.flat_map(|module| module.natives)
+        .try_for_each(|install| install(ctx, native))
 }

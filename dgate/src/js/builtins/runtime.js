@@ -1,7 +1,7 @@
 import native from "dgate:native";
 import "dgate:stack";
 import "dgate:timers";
-import { later } from "dgate:idl";
+import { later, load } from "dgate:idl";
 import { abortSignal, isDisturbed, isLocked, newSignal, onAbort, readAll, streamFrom, urlWith } from "dgate:web";
 
 const { Headers, ReadableStreamDefaultReader, Request, Response, URLSearchParams } = globalThis;
@@ -12,6 +12,12 @@ const methods = (object, values) => {
 };
 for (const type of [Headers, Request, Response])
   Object.defineProperty(type.prototype, Symbol.toStringTag, { value: type.name, configurable: true });
+
+const forms = {
+  blob() { return load("dgate:web/body").blob(this); },
+  formData() { return load("dgate:web/body").formData(this); },
+};
+for (const type of [Request, Response]) methods(type.prototype, forms);
 
 methods(Headers.prototype, {
   entries() { return native.headersList(this).values(); },
@@ -25,6 +31,24 @@ Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.proto
 
 later("dgate:webcrypto", ["crypto"], true);
 later("dgate:webcrypto", ["Crypto", "CryptoKey", "SubtleCrypto"], false);
+for (const [module, ...names] of native.globals()) later(module, names, false);
+
+// Without arguments, these methods keep the results of the engine.
+function localize(prototype, name, kind) {
+  const plain = prototype[name];
+  const { [name]: value } = {
+    [name](locales = undefined, options = undefined) {
+      if (locales === undefined && options === undefined) return plain.call(this);
+      return load("dgate:intl/intl").toLocale(kind, this, locales, options);
+    },
+  };
+  Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
+}
+localize(Date.prototype, "toLocaleString", "date-time");
+localize(Date.prototype, "toLocaleDateString", "date");
+localize(Date.prototype, "toLocaleTimeString", "time");
+localize(Number.prototype, "toLocaleString", "number");
+localize(BigInt.prototype, "toLocaleString", "number");
 
 // Lets a signal abort a `fetch`, and afterwards the reading of its response.
 export const abortable = (signal, operation, answer) => {
@@ -67,6 +91,7 @@ export const watch = async (promise, call) => {
 export const until = (work, call) => {
   Promise.resolve(work).then(() => native.ended(call), (error) => native.ended(call, error));
 };
+export { load };
 export const resolve = (value) => Promise.resolve(value);
 export const url = urlWith;
 export const params = (search) => new URLSearchParams(search);

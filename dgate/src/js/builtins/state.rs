@@ -25,6 +25,11 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("stateList", Func::from(list))
 }
 
+/// Installs `keys` for the collections of `env`.
+pub(super) fn install_keys<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("keys", Func::from(keys))
+}
+
 /// A collection that the module may access.
 struct Reach {
     namespace: String,
@@ -38,6 +43,7 @@ impl Reach {
         let permissions = &call.module.permissions.state;
         if let Some(names) = permissions
             && !names.iter().any(|n| n == name)
+            && !call.module.env.has_collection(name)
         {
             let message = format!("collection `{name}` is not in permissions.state of the module");
             return Err(StoreError::new("forbidden", message));
@@ -194,13 +200,47 @@ fn list<'js>(
     limit: Opt<Option<f64>>,
     cursor: Opt<Option<Text>>,
 ) -> Result<Promise<'js>> {
+    page(&ctx, name, query(prefix, limit, cursor), shown)
+}
+
+/// Like [`list`], without the values, which would take the memory of the engine. `workers/kv.ts` describes the form.
+fn keys<'js>(
+    ctx: Ctx<'js>,
+    Text(name): Text,
+    Text(prefix): Text,
+    limit: Opt<Option<f64>>,
+    cursor: Opt<Option<Text>>,
+) -> Result<Promise<'js>> {
+    #[derive(serde::Deserialize)]
+    struct Wrapped {
+        #[serde(rename = "$kv")]
+        about: serde_json::Map<String, serde_json::Value>,
+    }
+    page(&ctx, name, query(prefix, limit, cursor), |document| {
+        let wrapped = document
+            .data
+            .starts_with('{')
+            .then(|| serde_json::from_str::<Wrapped>(&document.data).ok());
+        json!({"name": document.id, "about": wrapped.flatten().map(|wrapped| wrapped.about)})
+    })
+}
+
+fn query(prefix: String, limit: Opt<Option<f64>>, cursor: Opt<Option<Text>>) -> Query {
     let limit = limit.0.flatten().map_or(PAGE, |n| n as usize);
-    let query = Query {
+    Query {
         prefix,
         limit: limit.clamp(1, MOST),
         cursor: cursor.0.flatten().map(|cursor| cursor.0),
-    };
-    run(&ctx, |call| async move {
+    }
+}
+
+fn page<'js>(
+    ctx: &Ctx<'js>,
+    name: String,
+    query: Query,
+    shown: fn(&Document) -> serde_json::Value,
+) -> Result<Promise<'js>> {
+    run(ctx, |call| async move {
         let at = Reach::of(&call, &name)?.readable(&call).await?;
         let state = &call.module.services.state;
         let page = state.list(&at.namespace, &at.collection, query).await?;

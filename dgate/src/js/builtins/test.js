@@ -27,7 +27,7 @@ function add(name, fn, mode, timeout) {
   const only = mode === "only" || groups.some((g) => g.mode === "only");
   deciding ||= only;
   const names = [...groups.map((g) => g.name).filter((n) => n !== ""), String(name)];
-  tests.push({ name: names.join(" "), fn, mode, only, groups, timeout: native.testDuration(timeout ?? "5s") });
+  tests.push({ name: names.join(" "), fn, mode, only, groups, timeout: native.testDuration(String(timeout ?? "5s")) });
 }
 
 export const test = (name, fn, options) => add(name, fn, "run", options?.timeout);

@@ -23,6 +23,5 @@ define("setInterval", function setInterval(callback, delay, ...args) { return st
 define("clearTimeout", function clearTimeout(id) { native.dropTimer(Number(id)); });
 define("clearInterval", function clearInterval(id) { native.dropTimer(Number(id)); });
 
-// The engine's `timeOrigin` is a value of the monotonic clock, and cannot be changed.
-const { now } = performance;
-define("performance", Object.defineProperty({ now }, "timeOrigin", { value: Date.now() - now(), enumerable: true }));
+// `Performance` is loaded later, and needs the clock of the engine.
+native.now = performance.now;

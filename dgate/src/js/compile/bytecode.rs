@@ -6,7 +6,7 @@ use crate::js::engine::code::sibling;
 use crate::js::engine::failure::{Failure, Thrown, thrown};
 use crate::js::engine::imports;
 use crate::js::engine::raw::{self, Bytecode};
-use crate::js::engine::trace::Maps;
+use crate::js::engine::trace::{File, Maps};
 use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
 use std::collections::BTreeMap;
@@ -74,7 +74,14 @@ fn placed(members: &[Arc<Prepared>], maps: &Maps, thrown: &Thrown) -> Fault {
         _ => format!("{text}\n{stack}"),
     };
     match maps.first_location(&thrown.stack) {
-        Some((module, position)) => Fault::new(module, Some(position), detail),
+        Some((File::Module(module), position)) => Fault::new(module, Some(position), detail),
+        Some((File::Bundled(file), (line, column))) => {
+            let detail = format!("{file}:{line}:{column}: {detail}");
+            match maps.bundle_of(file) {
+                Some(module) => Fault::new(module, None, detail),
+                None => of_first(members, detail),
+            }
+        }
         None => of_first(members, detail),
     }
 }

@@ -43,7 +43,8 @@ impl JsModule {
     }
 
     fn load_now(path: &Path) -> Result<Self, LoadError> {
-        let modules: Vec<_> = family(path)?.into_iter().map(|one| one.module).collect();
+        let family = family(path, |_, _| Ok::<_, LoadError>(()))?;
+        let modules: Vec<_> = family.into_iter().map(|one| one.module).collect();
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
         Self::compile(&name, &modules)
     }
@@ -120,7 +121,11 @@ pub(crate) struct InFile {
 }
 
 /// A module, followed by the files beside it that it imports, directly or indirectly. Each one is named after its file.
-pub(crate) fn family(path: &Path) -> Result<Vec<InFile>, LoadError> {
+/// `prepare` can change a source before its imports are followed.
+pub(crate) fn family<E: From<LoadError>>(
+    path: &Path,
+    prepare: impl Fn(&Path, &mut Module) -> Result<(), E>,
+) -> Result<Vec<InFile>, E> {
     let folder = path.parent().unwrap_or(Path::new(""));
     let mut known = BTreeSet::new();
     let mut found = Vec::new();
@@ -130,10 +135,11 @@ pub(crate) fn family(path: &Path) -> Result<Vec<InFile>, LoadError> {
         if !known.insert(name.to_string()) {
             continue;
         }
-        let module = read_module(&path).map_err(|source| LoadError::Read {
+        let mut module = read_module(&path).map_err(|source| LoadError::Read {
             path: path.clone(),
             source,
         })?;
+        prepare(&path, &mut module)?;
         // The engine reports a missing file as an unresolved import.
         waiting.extend(siblings(&module).iter().filter_map(|s| beside(folder, s)));
         found.push(InFile { path, module });

@@ -34,7 +34,7 @@ pub(super) fn check_imports(one: &Prepared, all: &All, test: bool, faults: &mut 
     for import in &one.out.imports {
         let specifier = import.specifier.as_str();
         let exported = match builtins::exports(specifier, test) {
-            Some(names) => Some(names.iter().map(|n| (*n).to_owned()).collect()),
+            Some(names) => Some(names.clone()),
             None => found(specifier, all).map(|to| exported_names(to, all, &mut BTreeSet::new())),
         };
         let Some(exported) = exported else {
@@ -88,8 +88,14 @@ fn not_found(specifier: &str, all: &All) -> String {
             let mut names: Vec<_> = builtins::public().collect();
             let last = names.pop().unwrap_or_default();
             let names = names.join(", ");
+            if specifier.starts_with("node:") {
+                let known = builtins::node_modules().collect::<Vec<_>>().join(", ");
+                return format!(
+                    "`{specifier}` does not exist here: the modules of Node that do are {known}"
+                );
+            }
             format!(
-                "unknown import `{specifier}`: use `./name` for modules of the namespace, or {names} or {last}"
+                "unknown import `{specifier}`: bundle packages with `dgate module build`, and use `./name` for modules of the namespace, or {names} or {last}"
             )
         }
     }
@@ -139,8 +145,8 @@ pub(super) fn groups(all: &All) -> Vec<Vec<String>> {
     groups.into_values().collect()
 }
 
-/// Reports exports that look like misspelt hooks.
-pub(super) fn misspelt(one: &Prepared, warnings: &mut Vec<Fault>) {
+/// Reports exports that look like misspelt hooks, or like one of the names in `more`.
+pub(super) fn misspelt(one: &Prepared, more: &[&str], warnings: &mut Vec<Fault>) {
     let mut check = |name: &str, position: dgate_typescript::Position| {
         if HOOKS.iter().any(|names| names.contains(&name)) {
             return;
@@ -148,6 +154,7 @@ pub(super) fn misspelt(one: &Prepared, warnings: &mut Vec<Fault>) {
         let near = HOOKS
             .iter()
             .flat_map(|names| names.iter())
+            .chain(more.iter().filter(|other| **other != name))
             .map(|hook| {
                 let score = strsim::normalized_damerau_levenshtein(
                     &hook.to_lowercase(),

@@ -6,9 +6,11 @@
 
 mod bytecode;
 pub(super) mod files;
+mod handlers;
 mod imports;
 
-use crate::js::engine::code::{Code, HOOKS, sibling};
+use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
+use crate::js::engine::env::{Env, Secrets};
 use crate::js::engine::meta::{Limits, Meta, Permissions};
 use crate::js::engine::services::Services;
 use crate::js::engine::store::{SecretStore, StateStore};
@@ -17,9 +19,9 @@ use crate::js::hooks::{Inner, JsModule};
 use crate::js::invocation::group::Group;
 use crate::resource::{Isolation, Language, Module};
 use bytecode::{bytecode, loading_failed};
-use dgate_core::hook::HookSet;
 use dgate_core::metrics::{Subject, tally};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile};
+use futures_util::FutureExt;
 use imports::{check_imports, groups, misspelt, specifiers};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,6 +88,7 @@ struct Prepared {
     module: Module,
     revision: u64,
     out: Transpiled,
+    env: Arc<Env>,
 }
 
 impl Prepared {
@@ -126,7 +129,8 @@ impl Engine {
 
     /// Compiles all modules of a namespace, and reuses unchanged ones of `previous`.
     ///
-    /// This takes about a millisecond per changed module, so do not call it on a worker.
+    /// This takes about a millisecond per changed module, so do not call it on a worker. Secrets in `env` are read now,
+    /// if the store has them without waiting.
     ///
     /// # Errors
     /// All errors in the modules.
@@ -136,20 +140,28 @@ impl Engine {
         sources: &[Source<'_>],
         previous: Option<&Modules>,
     ) -> Result<Modules, Vec<Fault>> {
-        self.compile_since(namespace, OffsetDateTime::UNIX_EPOCH, sources, previous)
+        let secrets = |name: &str| self.0.secrets.get(namespace, name).now_or_never()?.ok()?;
+        self.compile_since(
+            namespace,
+            OffsetDateTime::UNIX_EPOCH,
+            sources,
+            previous,
+            &secrets,
+        )
     }
 
-    /// Like [`Self::compile`], for a namespace that was created at `since`.
+    /// Like [`Self::compile`], for a namespace that was created at `since` and has these secrets.
     pub(crate) fn compile_since(
         &self,
         namespace: &str,
         since: OffsetDateTime,
         sources: &[Source<'_>],
         previous: Option<&Modules>,
+        secrets: Secrets<'_>,
     ) -> Result<Modules, Vec<Fault>> {
-        let prepared = prepare_all(sources, previous, None)?;
+        let prepared = prepare_all(sources, previous, None, secrets)?;
         let mut faults = Vec::new();
-        let mut modules = BTreeMap::new();
+        let mut modules = BTreeMap::<String, Arc<JsModule>>::new();
         let mut warnings = Vec::new();
         for names in groups(&prepared) {
             let members: Vec<_> = names
@@ -166,7 +178,13 @@ impl Engine {
             }
         }
         for one in prepared.values() {
-            misspelt(one, &mut warnings);
+            misspelt(one, &[], &mut warnings);
+        }
+        for (name, module) in &modules {
+            let exports = module.0.group.exports().get(module.0.meta.index);
+            if exports.is_some_and(|exports| exports.fetch) && module.0.handler != Hook::Fetch {
+                warnings.push(handlers::unused_fetch(name));
+            }
         }
         if !faults.is_empty() {
             return Err(faults);
@@ -193,6 +211,11 @@ impl Engine {
             modules: code,
             maps: maps.clone(),
             names: members.iter().map(|m| key(&m.module.name)).collect(),
+            env: match members {
+                [one] => one.env.clone(),
+                _ => Env::new(members.iter().flat_map(|m| m.env.values.clone()).collect()),
+            },
+            has_script: members.iter().any(|m| m.out.exports.is_empty()),
             memory: memory.unwrap_or(usize::MAX),
             test: None,
             natives: None,
@@ -205,9 +228,12 @@ impl Engine {
             .map(|m| m.module.isolation)
             .max_by_key(|i| strictness(*i))
             .unwrap_or_default();
-        let exports = group.exports();
-        let made = members.iter().enumerate().map(|(index, one)| {
+        let mentions_cf = members.iter().any(|m| m.out.code.contains("cf"));
+        let made = members.iter().zip(group.exports()).enumerate();
+        let made = made.map(|(index, (one, exports))| {
             let module = &one.module;
+            let (hooks, handler) =
+                handlers::choose(module, *exports).map_err(|fault| vec![fault])?;
             let meta = Meta {
                 namespace: namespace.into(),
                 name: module.name.as_str().into(),
@@ -228,6 +254,8 @@ impl Engine {
                     secrets: module.permissions.secrets.clone(),
                 },
                 on_error: module.on_error,
+                env: one.env.clone(),
+                mentions_cf,
                 services: self.0.clone(),
                 cache: self.0.cache(namespace, since),
                 maps: maps.clone(),
@@ -238,12 +266,14 @@ impl Engine {
             let inner = Inner {
                 meta: Arc::new(meta),
                 group: group.clone(),
-                exports: exports.get(index).copied().unwrap_or(HookSet::NONE),
+                exports: hooks,
+                handler,
+                scheduled: exports.scheduled,
                 isolation,
             };
-            (module.name.clone(), Arc::new(JsModule(Arc::new(inner))))
+            Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))
         });
-        Ok(made.collect())
+        made.collect()
     }
 }
 
@@ -266,12 +296,12 @@ impl Modules {
     pub(crate) fn hook_hint(&self, name: &str) -> String {
         let mut near = Vec::new();
         if let Some(one) = self.0.prepared.get(name) {
-            misspelt(one, &mut near);
+            misspelt(one, &["fetch"], &mut near);
         }
         match near.into_iter().next() {
             Some(fault) => fault.detail,
             None => format!(
-                "export one of `{}`",
+                "export one of `{}`, or a default object with `fetch`",
                 HOOKS.map(|names| names[0]).join("`, `")
             ),
         }
@@ -284,13 +314,20 @@ impl Modules {
 }
 
 fn maps(members: &[Arc<Prepared>]) -> Arc<Maps> {
+    /// Shares the source, because a bundle is large.
+    struct Text(Arc<Prepared>);
+    impl AsRef<str> for Text {
+        fn as_ref(&self) -> &str {
+            &self.0.module.source
+        }
+    }
     let files = members.iter().map(|one| {
         let extension = match one.module.language {
             Language::JavaScript => ".js",
             _ => ".ts",
         };
-        let map = one.out.map.clone();
-        (one.module.name.clone(), SourceFile { extension, map })
+        let file = SourceFile::new(extension, one.out.map.clone(), Text(one.clone()));
+        (one.module.name.clone(), file)
     });
     Arc::new(Maps(files.collect()))
 }
@@ -313,7 +350,7 @@ pub(crate) fn compile_alone<'a>(
 #[cfg(feature = "cli")]
 pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>> {
     let test = modules.first().map(|module| &*module.name);
-    let prepared = prepare_all(&unstored(modules), None, test)?;
+    let prepared = prepare_all(&unstored(modules), None, test, &|_| None)?;
     let members: Vec<_> = prepared.into_values().collect();
     let maps = maps(&members);
     Ok(Code {
@@ -321,6 +358,8 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         modules: bytecode(&members, &maps)?,
         maps,
         names: Vec::new(),
+        env: Env::new(BTreeMap::new()),
+        has_script: false,
         memory,
         test: test.map(key),
         natives: None,
@@ -352,11 +391,12 @@ fn prepare_all(
     sources: &[Source<'_>],
     previous: Option<&Modules>,
     test: Option<&str>,
+    secrets: Secrets<'_>,
 ) -> Result<BTreeMap<String, Arc<Prepared>>, Vec<Fault>> {
     let mut faults = Vec::new();
     let mut prepared = BTreeMap::new();
     for source in sources {
-        match prepare(source, previous) {
+        match prepare(source, previous, secrets) {
             Ok(one) => drop(prepared.insert(source.module.name.clone(), one)),
             Err(found) => faults.extend(found),
         }
@@ -370,12 +410,18 @@ fn prepare_all(
 }
 
 /// Transpiles a source unless `previous` contains it.
-fn prepare(source: &Source<'_>, previous: Option<&Modules>) -> Result<Arc<Prepared>, Vec<Fault>> {
+fn prepare(
+    source: &Source<'_>,
+    previous: Option<&Modules>,
+    secrets: Secrets<'_>,
+) -> Result<Arc<Prepared>, Vec<Fault>> {
     let module = source.module;
+    let values = Env::resolve(&module.env, secrets);
     let known = previous.and_then(|p| p.0.prepared.get(&module.name));
     if let Some(known) = known
         && known.revision == source.revision
         && known.module == *module
+        && known.env.values == values
     {
         return Ok(known.clone());
     }
@@ -383,6 +429,7 @@ fn prepare(source: &Source<'_>, previous: Option<&Modules>) -> Result<Arc<Prepar
         let fault = |d: Diagnostic| Fault::new(&module.name, Some((d.line, d.column)), d.message);
         found.into_iter().map(fault).collect::<Vec<_>>()
     })?;
+    crate::js::builtins::prepare_for(&out.code);
     // The engine takes a C string.
     if out.code.contains('\0')
         && let Some((before, _)) = module.source.split_once('\0')
@@ -396,6 +443,7 @@ fn prepare(source: &Source<'_>, previous: Option<&Modules>) -> Result<Arc<Prepar
         module: module.clone(),
         revision: source.revision,
         out,
+        env: Env::new(values),
     }))
 }
 

@@ -5,6 +5,7 @@ use super::channel::Channel;
 use super::code::Hook;
 use super::failure::{Failure, Limit};
 use super::meta::Meta;
+use super::onward::Onward;
 use super::operation::Started;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::{Error, ErrorKind, Exchange};
@@ -21,6 +22,8 @@ pub(crate) struct Call {
     pub(crate) id: u64,
     pub(crate) module: Arc<Meta>,
     exchange: Held,
+    /// Set while a request handler runs.
+    pub(crate) onward: Mutex<Option<Onward>>,
     /// Nanoseconds spent in the engine so far.
     pub(crate) spent: AtomicU64,
     /// Whether a chunk of a stream has passed since the last entry began.
@@ -66,6 +69,7 @@ impl Call {
             id: NEXT.fetch_add(1, Relaxed),
             module,
             exchange,
+            onward: Mutex::new(None),
             spent: AtomicU64::new(0),
             streamed: AtomicBool::new(false),
             renewed: AtomicU64::new(0),
@@ -82,6 +86,13 @@ impl Call {
             registered: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         })
+    }
+
+    /// Records that the invocation has ended.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Relaxed);
+        let onward = self.onward.lock().take();
+        drop(onward);
     }
 
     /// The exchange.

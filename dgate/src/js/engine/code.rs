@@ -1,5 +1,6 @@
 //! The code that a slot loads, and the names of its modules and hooks.
 
+use super::env::Env;
 use super::raw::Bytecode;
 use super::trace::Maps;
 use dgate_core::hook::HookSet;
@@ -16,6 +17,10 @@ pub(crate) struct Code {
     pub(crate) maps: Arc<Maps>,
     /// The names by index.
     pub(crate) names: Vec<String>,
+    /// The `env` of all modules together, for code that runs while they are loaded.
+    pub(crate) env: Arc<Env>,
+    /// Whether a module exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
+    pub(crate) has_script: bool,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
     /// The module that is a test and may import `dgate/test`.
@@ -50,7 +55,16 @@ pub(crate) const HOOKS: [&[&str]; 5] = [
     &["errorHandler"],
 ];
 
-/// The indexes of the hooks in [`HOOKS`].
+/// What a module offers.
+#[derive(Clone, Copy)]
+pub(crate) struct Exports {
+    pub(crate) hooks: HookSet,
+    /// Whether it has `fetch` and `scheduled`, as methods or as listeners.
+    pub(crate) fetch: bool,
+    pub(crate) scheduled: bool,
+}
+
+/// The indexes of the hooks in [`HOOKS`], followed by the handlers in the shape of Workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hook {
     RequestModifier,
@@ -58,11 +72,17 @@ pub(crate) enum Hook {
     RequestHandler,
     ResponseModifier,
     ErrorHandler,
+    Fetch,
+    Scheduled,
 }
 
 impl Hook {
     pub(crate) fn name(self) -> &'static str {
-        HOOKS[self as usize][0]
+        match self {
+            Self::Fetch => "fetch",
+            Self::Scheduled => "scheduled",
+            _ => HOOKS[self as usize][0],
+        }
     }
 
     /// The set that contains only this hook.

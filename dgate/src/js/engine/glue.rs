@@ -6,6 +6,8 @@ use rquickjs::{Function, JsLifetime, Object, Result};
 /// Functions of `dgate:runtime` that Rust calls.
 #[derive(JsLifetime)]
 pub(crate) struct Glue<'js> {
+    /// `load(name)`: the exports of an optional built-in module.
+    pub(crate) load: Function<'js>,
     /// `watch(promise, id)`: reports how it settles.
     pub(crate) watch: Function<'js>,
     /// `resolve(value)`: a promise of a thenable.
@@ -60,6 +62,7 @@ impl<'js> Glue<'js> {
         let kept = kept.map(|kind| Object::new_proto(exports.ctx().clone(), Some(kind)));
         Ok(Self {
             _shapes: kept.into_iter().collect::<Result<_>>()?,
+            load: exports.get("load")?,
             watch: exports.get("watch")?,
             resolve: exports.get("resolve")?,
             url: exports.get("url")?,

@@ -11,6 +11,15 @@ where
     R: Fn(&str, &str) -> Option<String> + Send + 'static,
     L: for<'js> Fn(&Ctx<'js>, &str) -> Option<Loaded<'js>> + Send + 'static,
 {
+    set_in_context(runtime, move |_, base, name| resolve(base, name), load);
+}
+
+/// Like [`set`], and `resolve` gets the context too.
+pub(crate) fn set_in_context<R, L>(runtime: &Runtime, resolve: R, load: L)
+where
+    R: Fn(&Ctx<'_>, &str, &str) -> Option<String> + Send + 'static,
+    L: for<'js> Fn(&Ctx<'js>, &str) -> Option<Loaded<'js>> + Send + 'static,
+{
     runtime.set_loader(With(resolve), With(load));
 }
 
@@ -18,16 +27,16 @@ type Loaded<'js> = Result<Module<'js, Declared>>;
 
 struct With<F>(F);
 
-impl<F: Fn(&str, &str) -> Option<String>> Resolver for With<F> {
+impl<F: Fn(&Ctx<'_>, &str, &str) -> Option<String>> Resolver for With<F> {
     fn resolve<'js>(
         &mut self,
-        _: &Ctx<'js>,
+        ctx: &Ctx<'js>,
         base: &str,
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> Result<String> {
         // The stack contains the position of the import.
-        self.0(base, name).ok_or_else(|| Error::new_resolving(base, name))
+        self.0(ctx, base, name).ok_or_else(|| Error::new_resolving(base, name))
     }
 }
 

@@ -1,6 +1,7 @@
 //! What all invocations of a module share: its limits, its permissions and its log.
 
 use super::cache::Cache;
+use super::env::Env;
 use super::failure::{Failure, Limit, Thrown};
 use super::outside::Said;
 use super::services::Services;
@@ -55,6 +56,7 @@ impl Permissions {
 }
 
 /// The data of a module that all its invocations share.
+#[derive(Clone)]
 pub(crate) struct Meta {
     pub(crate) namespace: Arc<str>,
     pub(crate) name: Arc<str>,
@@ -62,6 +64,9 @@ pub(crate) struct Meta {
     pub(crate) limits: Limits,
     pub(crate) permissions: Permissions,
     pub(crate) on_error: OnError,
+    pub(crate) env: Arc<Env>,
+    /// Whether a source of the group contains `cf`. Only then is `ctx.client.cf` worth its cost.
+    pub(crate) mentions_cf: bool,
     pub(crate) services: Arc<Services>,
     pub(crate) cache: Cache,
     /// The source maps of all modules in the group, because stack traces cross modules.
@@ -81,6 +86,15 @@ impl Meta {
             format!("{}: {}", thrown.name, thrown.message),
             &thrown.stack,
         )
+    }
+
+    /// Formats a failure for a caller that is not a client.
+    pub(crate) fn explain(&self, failure: &Failure) -> String {
+        match failure {
+            Failure::Thrown(thrown) => self.describe(thrown),
+            Failure::Limit(limit) => self.limit(*limit),
+            Failure::Broken(what) => what.to_string(),
+        }
     }
 
     fn with_stack(&self, mut text: String, stack: &str) -> String {
@@ -185,8 +199,12 @@ impl Meta {
             Limit::Fetches => self.limits.fetches.to_string(),
             Limit::Stack => "the stack".to_owned(),
         };
+        let hint = match limit {
+            Limit::Stack => String::new(),
+            _ => format!(": raise `limits.{}` if it needs more", limit.as_str()),
+        };
         format!(
-            "module `{}` exceeded its limit `{}` ({bound})",
+            "module `{}` exceeded its limit `{}` ({bound}){hint}",
             self.name,
             limit.as_str()
         )

@@ -1,6 +1,9 @@
-//! Maps the positions in stack traces from the running JavaScript to the original source.
+//! Maps the positions in stack traces from the running JavaScript to the original source, and further to the files of a
+//! bundle if the source ends with an inline source map.
 
+use crate::input::source_map::InlineMap;
 use std::collections::HashMap;
+use std::sync::OnceLock;
 
 /// Maximum number of frames shown per stack.
 const FRAMES: usize = 16;
@@ -11,9 +14,45 @@ pub(crate) struct Maps(pub(crate) HashMap<String, SourceFile>);
 /// The source of a module.
 pub(crate) struct SourceFile {
     /// `.ts` or `.js`
-    pub(crate) extension: &'static str,
+    extension: &'static str,
     /// `None` if the source runs unchanged.
-    pub(crate) map: Option<dgate_typescript::SourceMap>,
+    map: Option<dgate_typescript::SourceMap>,
+    text: Box<dyn AsRef<str> + Send + Sync>,
+    /// Decoded on first use, because most bundles never need it.
+    inline: OnceLock<Option<InlineMap>>,
+}
+
+impl SourceFile {
+    pub(crate) fn new(
+        extension: &'static str,
+        map: Option<dgate_typescript::SourceMap>,
+        text: impl AsRef<str> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            extension,
+            map,
+            text: Box::new(text),
+            inline: OnceLock::new(),
+        }
+    }
+
+    fn text(&self) -> &str {
+        (*self.text).as_ref()
+    }
+
+    fn inline(&self) -> Option<&InlineMap> {
+        let map = self.inline.get_or_init(|| InlineMap::of(self.text()));
+        map.as_ref()
+    }
+}
+
+/// The file of a frame.
+#[derive(Clone, Copy)]
+pub(crate) enum File<'a> {
+    /// The source of the module with this name.
+    Module(&'a str),
+    /// A file that a bundle was made from, relative to the bundle's first file.
+    Bundled(&'a str),
 }
 
 impl Maps {
@@ -24,8 +63,8 @@ impl Maps {
         frames.take(FRAMES).collect::<Vec<_>>().join("\n")
     }
 
-    /// The position of the topmost frame in a user module: module name, line and column.
-    pub(crate) fn first_location<'a>(&self, stack: &'a str) -> Option<(&'a str, (u32, u32))> {
+    /// The position of the topmost frame in a user module: file, line and column.
+    pub(crate) fn first_location<'a>(&'a self, stack: &'a str) -> Option<(File<'a>, (u32, u32))> {
         stack.lines().find_map(|line| self.location(split(line)?.1))
     }
 
@@ -33,10 +72,12 @@ impl Maps {
         let (function, location) = split(line)?;
         let location = match location {
             "native" => location.to_owned(),
-            _ => {
-                let (module, (row, column)) = self.location(location)?;
-                format!("{module}{}:{row}:{column}", self.0.get(module)?.extension)
-            }
+            _ => match self.location(location)? {
+                (File::Bundled(file), (row, column)) => format!("{file}:{row}:{column}"),
+                (File::Module(module), (row, column)) => {
+                    format!("{module}{}:{row}:{column}", self.0.get(module)?.extension)
+                }
+            },
         };
         Some(match function {
             Some(function) => format!("    at {function} ({location})"),
@@ -44,19 +85,42 @@ impl Maps {
         })
     }
 
-    /// Reads `./orders:7:25` of the engine, or `orders.ts:12:9` of the source. Returns the module and the position in
-    /// its source.
-    fn location<'a>(&self, text: &'a str) -> Option<(&'a str, (u32, u32))> {
+    /// Reads `./orders:7:25` of the engine, or `orders.ts:12:9` of the source. Returns the original file and position.
+    fn location<'a>(&'a self, text: &'a str) -> Option<(File<'a>, (u32, u32))> {
         let mut parts = text.rsplitn(3, ':');
         let column: u32 = parts.next()?.parse().ok()?;
         let row: u32 = parts.next()?.parse().ok()?;
         let file = parts.next()?;
-        let running = file.strip_prefix("./");
-        let module = running.or_else(|| Some(file.rsplit_once('.')?.0))?;
+        let Some(module) = file.strip_prefix("./") else {
+            return Some((self.mapped(file)?, (row, column)));
+        };
         let source = self.0.get(module)?;
-        let map = source.map.as_ref().filter(|_| running.is_some());
+        let map = source.map.as_ref();
         let original = map.and_then(|map| map.original(row, column));
-        Some((module, original.unwrap_or((row, column))))
+        let (row, column) = original.unwrap_or((row, column));
+        match source.inline().map(|map| map.original(row, column)) {
+            Some(Some((file, position))) => Some((File::Bundled(file), position)),
+            // This code of the bundler is in no file.
+            Some(None) if dgate_typescript::is_bundle(source.text()) => None,
+            _ => Some((File::Module(module), (row, column))),
+        }
+    }
+
+    /// The module that was bundled from a file in one of its frames. Its map is already decoded then.
+    pub(crate) fn bundle_of(&self, file: &str) -> Option<&str> {
+        let has =
+            |source: &SourceFile| matches!(source.inline.get(), Some(Some(map)) if map.has(file));
+        let names = self.0.iter().filter(|(_, source)| has(source));
+        names.map(|(name, _)| name.as_str()).min()
+    }
+
+    /// The file of a frame that [`Self::stack`] has written.
+    fn mapped<'a>(&self, file: &'a str) -> Option<File<'a>> {
+        if self.bundle_of(file).is_some() {
+            return Some(File::Bundled(file));
+        }
+        let (module, _) = file.rsplit_once('.')?;
+        self.0.contains_key(module).then_some(File::Module(module))
     }
 }
 

@@ -5,6 +5,7 @@
 use super::call::Call;
 use super::clock::Clock;
 use super::code::Hook;
+use super::env::Env;
 use super::glue::Glue;
 use super::operation::{Outcome, Started, dom, settle, throw_dom};
 use super::raw::{Charge, Memory};
@@ -88,7 +89,7 @@ impl<'js> Contexts<'js> {
     }
 }
 
-/// The five hooks of one module, in the order of [`super::code::HOOKS`].
+/// The functions of one module, in the order of [`Hook`].
 pub(crate) type HookFunctions<'js> = Vec<Option<Function<'js>>>;
 
 /// The data of a slot, as described at the top of this file.
@@ -104,6 +105,13 @@ pub(crate) struct Vm<'js> {
     /// All exports of each module, by the same index.
     pub(crate) exports: RefCell<Vec<Object<'js>>>,
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
+    /// The exports of the optional built-in modules that are loaded. `None` while one is evaluated.
+    pub(crate) optional: RefCell<BTreeMap<String, Option<Object<'js>>>>,
+    /// The `env` outside any invocation, and the objects for each `env` by its id.
+    pub(crate) env: Arc<Env>,
+    pub(crate) envs: RefCell<ById<Object<'js>>>,
+    /// An address on the stack from before the engine was entered.
+    pub(crate) stack_top: Cell<usize>,
     pending: RefCell<ById<Pending<'js>>>,
     /// Functions that reject the promises of operations whose invocation has ended.
     orphans: RefCell<Vec<Function<'js>>>,
@@ -125,7 +133,12 @@ pub(crate) struct Vm<'js> {
 }
 
 impl<'js> Vm<'js> {
-    pub(crate) fn new(clock: Arc<Clock>, memory: Arc<Memory>, maps: Arc<Maps>) -> Self {
+    pub(crate) fn new(
+        clock: Arc<Clock>,
+        memory: Arc<Memory>,
+        maps: Arc<Maps>,
+        env: Arc<Env>,
+    ) -> Self {
         Self {
             clock,
             memory,
@@ -133,6 +146,10 @@ impl<'js> Vm<'js> {
             hooks: RefCell::default(),
             exports: RefCell::default(),
             glue: RefCell::default(),
+            optional: RefCell::default(),
+            env,
+            envs: RefCell::default(),
+            stack_top: Cell::default(),
             pending: RefCell::default(),
             orphans: RefCell::default(),
             current: RefCell::default(),
@@ -146,6 +163,26 @@ impl<'js> Vm<'js> {
             next: Cell::default(),
             url: RefCell::default(),
         }
+    }
+
+    /// Records how deep the stack is now.
+    #[inline]
+    pub(crate) fn mark_stack(&self) {
+        let here = 0_u8;
+        self.stack_top.set(std::ptr::from_ref(&here).addr());
+    }
+
+    /// The bytes of stack that are used since [`Self::mark_stack`].
+    pub(crate) fn stack_used(&self) -> usize {
+        let here = 0_u8;
+        self.stack_top
+            .get()
+            .abs_diff(std::ptr::from_ref(&here).addr())
+    }
+
+    /// The exports of an optional built-in module, if it is loaded.
+    pub(crate) fn loaded(&self, name: &str) -> Option<Object<'js>> {
+        self.optional.borrow().get(name)?.clone()
     }
 
     /// The glue. It is missing until the built-in modules are loaded.

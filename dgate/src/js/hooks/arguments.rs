@@ -3,6 +3,7 @@
 use crate::js::bridge::incoming::Incoming;
 use crate::js::bridge::message::Asked;
 use crate::js::bridge::tape::Cursor;
+use crate::js::engine::onward::Onward;
 use dgate_core::{Error, Exchange};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri};
@@ -12,6 +13,8 @@ use std::sync::Arc;
 /// What a hook gets besides the request.
 pub(super) enum Given {
     Nothing,
+    /// The rest of the route.
+    Onward(Option<Onward>),
     Response(StatusCode, HeaderMap, Option<Cursor>),
     Error(GatewayError),
 }

@@ -5,6 +5,7 @@ use super::arguments::Given;
 use super::results::Finished;
 use crate::js::bridge::class::instance;
 use crate::js::bridge::context::Context;
+use crate::js::bridge::env;
 use crate::js::bridge::incoming::Incoming;
 use crate::js::bridge::response::Response;
 use crate::js::engine::call::{Call, Held};
@@ -73,6 +74,10 @@ impl JsModule {
         let begin = beginning(move |ctx, vm| {
             let (response, error) = match given {
                 Given::Nothing => (None, None),
+                Given::Onward(onward) => {
+                    *one.onward.lock() = onward;
+                    (None, None)
+                }
                 Given::Response(status, headers, body) => {
                     let response = Response::given(status, headers, body);
                     (Some(instance(vm, |known| &known.response, response)?), None)
@@ -89,11 +94,21 @@ impl JsModule {
             vm.contexts.borrow_mut().insert(id, object);
             match error {
                 Some(error) => function.call((context, error.into_value(ctx)?)),
+                None if hook == Hook::Fetch => {
+                    let request = context.try_borrow_mut()?.handled(vm)?;
+                    let values = context.try_borrow()?.call().module.env.clone();
+                    function.call((request, env::object(ctx, vm, &values)?, context))
+                }
                 None => function.call((context,)),
             }
         });
         let convert = ending(move |ctx, vm, value| {
-            let context = vm.contexts.borrow_mut().remove(two.id);
+            let keep = two.background.load(Relaxed) > 0;
+            // The work of `waitUntil` may still pass the request of `fetch` on.
+            let context = match keep && hook == Hook::Fetch {
+                true => vm.contexts.borrow().get(two.id).cloned(),
+                false => vm.contexts.borrow_mut().remove(two.id),
+            };
             let context = context.as_ref().and_then(|context| context.as_class());
             let context = context.ok_or(rquickjs::Error::Unknown)?;
             Context::store_state(context, ctx)?;
@@ -101,7 +116,7 @@ impl JsModule {
                 ctx,
                 vm,
                 context,
-                keep: two.background.load(Relaxed) > 0,
+                keep,
             };
             convert(&finished, value)
         });
@@ -174,11 +189,7 @@ impl JsModule {
             }
             Err(failure) => Err(failure),
         };
-        result.map_err(|failure| match failure {
-            Failure::Thrown(thrown) => meta.describe(&thrown),
-            Failure::Limit(limit) => meta.limit(limit),
-            Failure::Broken(what) => what.to_string(),
-        })
+        result.map_err(|failure| meta.explain(&failure))
     }
 }
 
@@ -201,14 +212,14 @@ async fn whole<T: Send + 'static>(
 }
 
 // Closures get the lifetimes of the engine only if a function requires them.
-fn beginning<F>(begin: F) -> F
+pub(super) fn beginning<F>(begin: F) -> F
 where
     F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>,
 {
     begin
 }
 
-fn ending<T, F>(convert: F) -> F
+pub(super) fn ending<T, F>(convert: F) -> F
 where
     F: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
 {

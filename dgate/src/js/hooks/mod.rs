@@ -1,21 +1,24 @@
 //! Implements `Hooks` for modules, so that [`dgate_core::ModuleLayer`] runs them like native plugins.
 
 mod arguments;
+mod handler;
 mod invoke;
 mod results;
+mod scheduled;
 
-use crate::js::bridge::incoming::Incoming;
 use crate::js::bridge::message::{Asked, reframe};
 use crate::js::bridge::response::class_of;
 use crate::js::bridge::tape::{Side, Spare};
 use crate::js::bridge::validators::restore_if_match;
 use crate::js::engine::code::Hook;
+use crate::js::engine::env::{Env, Secrets};
 use crate::js::engine::meta::Meta;
 use crate::js::invocation::group::Group;
-use crate::resource::{Isolation, OnError};
-use arguments::{GatewayError, Given, Head, https, incoming};
+use crate::resource::{self, Isolation, OnError};
+use arguments::{GatewayError, Given, Head, incoming};
 use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
-use dgate_core::{Error, Exchange, Request, Response, Target};
+use dgate_core::{Error, Exchange, Next, Request, Response, Target};
+use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http_body::Body as _;
 use results::{Changed, Modified};
@@ -25,11 +28,15 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct JsModule(pub(super) Arc<Inner>);
 
+#[derive(Clone)]
 pub(super) struct Inner {
     pub(super) meta: Arc<Meta>,
     pub(super) group: Arc<Group>,
     /// The exported hooks.
     pub(super) exports: HookSet,
+    /// The function that is its request handler, if it has one.
+    pub(super) handler: Hook,
+    pub(super) scheduled: bool,
     pub(super) isolation: Isolation,
 }
 
@@ -46,6 +53,18 @@ impl JsModule {
     /// The exported hooks.
     pub fn exports(&self) -> HookSet {
         self.0.exports
+    }
+
+    /// The same module with the values of a route.
+    pub(crate) fn with_env(&self, declared: &resource::Env, secrets: Secrets<'_>) -> Self {
+        let mut meta = Meta::clone(&self.0.meta);
+        let mut values = meta.env.values.clone();
+        values.extend(Env::resolve(declared, secrets));
+        meta.env = Env::new(values);
+        Self(Arc::new(Inner {
+            meta: Arc::new(meta),
+            ..Inner::clone(&self.0)
+        }))
     }
 
     fn has(&self, hook: Hook) -> bool {
@@ -153,28 +172,21 @@ impl Hooks for JsModule {
     }
 
     async fn request_handler(&self, ctx: &Exchange, req: Request) -> Flow<Response> {
-        let (parts, body) = req.into_parts();
-        // The spare keeps the data that the hook reads, until the hook has ended.
-        let (body, _kept) = Spare::of(body, Side::Handled);
-        let asked = Asked::of(&parts.method, &parts.headers);
-        let incoming = Incoming {
-            https: https(ctx, &parts.uri),
-            method: parts.method,
-            uri: parts.uri,
-            headers: Arc::new(parts.headers),
-            body,
-            body_gone: false,
-        };
-        let answer = self
-            .invoke(
-                ctx,
-                Hook::RequestHandler,
-                Some(incoming),
-                Given::Nothing,
-                move |finished, value| finished.reply(value, &asked),
-            )
-            .await;
-        Ok(*answer?)
+        self.handle(ctx, req, None).await
+    }
+
+    fn request_handler_with_next<'s, 'c, 'f>(
+        &'s self,
+        ctx: &'c Exchange,
+        req: Request,
+        next: Next,
+    ) -> BoxFuture<'f, Flow<Response>>
+    where
+        's: 'f,
+        'c: 'f,
+        Self: 'f,
+    {
+        Box::pin(self.handle(ctx, req, Some(next)))
     }
 
     async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {

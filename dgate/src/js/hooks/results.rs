@@ -3,8 +3,10 @@
 use crate::js::bridge::class::downcast;
 use crate::js::bridge::context::Context;
 use crate::js::bridge::message::Asked;
+use crate::js::bridge::next;
 use crate::js::bridge::request::{Replaced, Request as JsRequest};
 use crate::js::bridge::response::{class_of, of_value};
+use crate::js::engine::code::Hook;
 use crate::js::engine::text::text;
 use crate::js::engine::vm::Vm;
 use dgate_core::{Body, Response, Target};
@@ -45,6 +47,24 @@ impl<'js> Finished<'_, 'js> {
         asked: &Asked,
     ) -> rquickjs::Result<Box<Response>> {
         of_value(self.ctx, self.vm, value, asked, self.keep).map(Box::new)
+    }
+
+    /// The response of a request handler.
+    pub(super) fn handled(
+        &self,
+        hook: Hook,
+        value: Value<'js>,
+        asked: &Asked,
+    ) -> rquickjs::Result<Box<Response>> {
+        if hook == Hook::Fetch && class_of(&value).is_none() {
+            return Err(self.wrong("fetch must return a Response, or a promise of one"));
+        }
+        let mut response = self.reply(value, asked)?;
+        let context = self.context.borrow();
+        if context.has_passed_on {
+            next::restore(context.call(), &mut response);
+        }
+        Ok(response)
     }
 
     /// Nothing returned: the request in the context. A `Request`: this request. A `Response`: the response for the

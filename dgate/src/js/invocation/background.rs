@@ -90,6 +90,17 @@ impl Invocation {
         }
     }
 
+    /// Waits for the work of `waitUntil` here, and not in another task.
+    pub(crate) async fn complete(mut self) -> Result<(), Failure> {
+        self.stage = Stage::Answered;
+        if !self.is_wanted() {
+            return Ok(());
+        }
+        let mut rest = self.rest();
+        self.stage = Stage::Moved;
+        rest.run_rest().await
+    }
+
     /// The task of the remaining operations.
     async fn go_on(mut self) {
         let ended = self.run_rest().await;
@@ -113,7 +124,7 @@ impl Invocation {
 
     /// Ends all remaining operations.
     fn end(&mut self) {
-        self.call.closed.store(true, Relaxed);
+        self.call.close();
         if let Some(outside) = &self.call.module.services.outside {
             outside.ended();
         }

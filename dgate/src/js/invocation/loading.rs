@@ -1,7 +1,8 @@
 //! Fills a new slot: native functions, built-in modules, and the modules of its group with their hooks.
 
+use crate::js::builtins::workers;
 use crate::js::engine::clock::Clock;
-use crate::js::engine::code::{Code, HOOKS, sibling};
+use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::js::engine::glue::Glue;
 use crate::js::engine::imports;
 use crate::js::engine::raw::{self, Memory};
@@ -15,17 +16,16 @@ use std::sync::Arc;
 /// Lets a runtime import the modules of the group and the built-in ones.
 pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
     let (known, code) = (code.clone(), code.clone());
-    let resolve = move |base: &str, name: &str| {
-        // Names of user modules start with `./`. Built-in modules may import internal ones.
-        let internal = !base.starts_with("./") && builtins::exists(name);
-        if internal || builtins::exports(name, known.test.as_deref() == Some(base)).is_some() {
-            return Some(name.to_owned());
-        }
-        sibling(name, |name| known.modules.contains_key(name))
+    let resolve = move |ctx: &Ctx<'_>, base: &str, name: &str| {
+        let is_test = known.test.as_deref() == Some(base);
+        let builtin = builtins::resolve(ctx, base, name, is_test).map(str::to_owned);
+        builtin.or_else(|| sibling(name, |name| known.modules.contains_key(name)))
     };
-    imports::set(runtime, resolve, move |ctx, name| {
-        let found = code.modules.get(name).or_else(|| builtins::code(name))?;
-        Some(raw::load(ctx, found))
+    imports::set_in_context(runtime, resolve, move |ctx, name| {
+        match code.modules.get(name) {
+            Some(found) => Some(raw::load(ctx, found)),
+            None => builtins::import(ctx, name),
+        }
     });
 }
 
@@ -36,8 +36,14 @@ pub(super) fn load<'js>(
     clock: &Arc<Clock>,
     memory: &Arc<Memory>,
 ) -> rquickjs::Result<()> {
-    ctx.store_userdata(Vm::new(clock.clone(), memory.clone(), code.maps.clone()))
-        .map_err(|_| rquickjs::Error::Unknown)?;
+    ctx.store_userdata(Vm::new(
+        clock.clone(),
+        memory.clone(),
+        code.maps.clone(),
+        code.env.clone(),
+    ))
+    .map_err(|_| rquickjs::Error::Unknown)?;
+    vm(ctx)?.mark_stack();
     let native = Object::new(ctx.clone())?;
     bridge::install(ctx, &native)?;
     builtins::install(ctx, &native)?;
@@ -50,12 +56,24 @@ pub(super) fn load<'js>(
     let glue = Glue::read_from(&runtime, &prototypes)?;
     let vm = vm(ctx)?;
     vm.glue.replace(Some(glue));
+    if code.has_script && !code.env.values.is_empty() {
+        workers::expose_env(ctx)?;
+    }
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
     for name in &code.names {
         let promise = Module::import(ctx, name.as_str())?;
         let exports: Object = finished(ctx, &promise)?.get()?;
         hooks.push(functions(&exports)?);
         vm.exports.borrow_mut().push(exports);
+    }
+    for hook in [Hook::Fetch, Hook::Scheduled] {
+        let listener = workers::listener(&vm, hook)?;
+        for own in hooks
+            .iter_mut()
+            .map(|functions| &mut functions[hook as usize])
+        {
+            *own = own.take().or_else(|| listener.clone());
+        }
     }
     vm.hooks.replace(hooks);
     Ok(())
@@ -79,40 +97,73 @@ fn finished<'js>(ctx: &Ctx<'js>, promise: &Promise<'js>) -> rquickjs::Result<Val
     }
 }
 
+/// A property that exists. A `Proxy` may make up others when they are read.
+fn property<'js>(object: &Object<'js>, name: &str) -> rquickjs::Result<Option<Value<'js>>> {
+    match object.contains_key(name)? {
+        true => object.get::<_, Value>(name).map(Some),
+        false => Ok(None),
+    }
+}
+
+fn default_of<'js>(exports: &Object<'js>) -> rquickjs::Result<Option<Object<'js>>> {
+    Ok(property(exports, "default")?.and_then(Value::into_object))
+}
+
+/// A method, bound to its object.
+fn method<'js>(
+    object: Option<&Object<'js>>,
+    name: &str,
+) -> rquickjs::Result<Option<Function<'js>>> {
+    let Some(object) = object else {
+        return Ok(None);
+    };
+    let Some(function) = property(object, name)?.and_then(Value::into_function) else {
+        return Ok(None);
+    };
+    let bind: Function = function.get("bind")?;
+    bind.call((rquickjs::function::This(function), object.clone()))
+        .map(Some)
+}
+
+fn named_or_method<'js>(
+    exports: &Object<'js>,
+    object: Option<&Object<'js>>,
+    name: &str,
+) -> rquickjs::Result<Option<Function<'js>>> {
+    match property(exports, name)?.and_then(Value::into_function) {
+        Some(function) => Ok(Some(function)),
+        None => method(object.filter(|object| !object.is_function()), name),
+    }
+}
+
 /// Finds a function that a module exports, by name or as a property of its default export.
 pub(crate) fn exported<'js>(
     exports: &Object<'js>,
     name: &str,
 ) -> rquickjs::Result<Option<Function<'js>>> {
-    let property = |object: &Object<'js>, name: &str| match object.contains_key(name)? {
-        true => object.get::<_, Value>(name).map(Some),
-        false => Ok(None),
-    };
-    if let Some(function) = property(exports, name)?.and_then(Value::into_function) {
-        return Ok(Some(function));
-    }
-    let default = property(exports, "default")?.and_then(Value::into_object);
-    let Some(object) = default.filter(|object| !object.is_function()) else {
-        return Ok(None);
-    };
-    let Some(function) = property(&object, name)?.and_then(Value::into_function) else {
-        return Ok(None);
-    };
-    // Inside the function, `this` is the default export.
-    let bind: Function = function.get("bind")?;
-    bind.call((rquickjs::function::This(function), object))
-        .map(Some)
+    named_or_method(exports, default_of(exports)?.as_ref(), name)
 }
 
-/// Finds the hooks that a module exports.
+/// Finds the hooks and the handlers that a module exports.
 fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>> {
+    let default = default_of(exports)?;
+    let fetch = method(default.as_ref(), Hook::Fetch.name())?;
+    // Every app of Hono has an `errorHandler` of its own kind.
+    let is_app = match (&default, &fetch) {
+        (Some(app), Some(_)) => app.contains_key("onError")? && app.contains_key("routes")?,
+        _ => false,
+    };
     let mut hooks: HookFunctions = vec![None; HOOKS.len()];
     for (at, names) in HOOKS.iter().enumerate() {
+        let object = default
+            .as_ref()
+            .filter(|_| !is_app || at != Hook::ErrorHandler as usize);
         for name in *names {
             if hooks[at].is_none() {
-                hooks[at] = exported(exports, name)?;
+                hooks[at] = named_or_method(exports, object, name)?;
             }
         }
     }
+    hooks.extend([fetch, exported(exports, Hook::Scheduled.name())?]);
     Ok(hooks)
 }

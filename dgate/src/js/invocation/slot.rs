@@ -6,9 +6,10 @@
 
 use super::loading::{load, set_imports};
 use crate::js::bridge::context::Context as JsContext;
+use crate::js::builtins::workers;
 use crate::js::engine::call::Call;
 use crate::js::engine::clock::{Clock, SLOW};
-use crate::js::engine::code::{Code, Hook};
+use crate::js::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::js::engine::failure::{Failure, Limit, failure, thrown};
 use crate::js::engine::operation::Started;
 use crate::js::engine::raw::{self, Memory, Trigger};
@@ -217,6 +218,7 @@ impl Slot {
         let left = limits.cpu.saturating_sub(Duration::from_nanos(before));
         self.start_clock(call.module.index, left);
         vm.current.replace(Some(call.clone()));
+        vm.mark_stack();
         let mut result = work(ctx, vm).map_err(|e| self.clock.with_extra_time(|| failure(ctx, e)));
         if let Err(Failure::Thrown(thrown)) = &mut result
             && self.clock.tripped()
@@ -233,6 +235,10 @@ impl Slot {
             if let Some(Err(_)) = stored {
                 ctx.catch();
             }
+        }
+        if !vm.unhandled.borrow().is_empty() && !self.clock.tripped() {
+            workers::announce_rejections(ctx, vm);
+            self.drain(ctx);
         }
         let interrupted = self.clock.tripped();
         let (took, spent) = self.clock.spent();
@@ -290,14 +296,18 @@ impl Slot {
         result
     }
 
-    /// The hooks that each module exports, by index.
-    pub(crate) fn exports(&self) -> Vec<HookSet> {
+    /// What each module exports, by index.
+    pub(crate) fn exports(&self) -> Vec<Exports> {
         self.context.with(|ctx| {
             let Ok(vm) = vm(&ctx) else { return Vec::new() };
             let modules = vm.hooks.borrow();
             let sets = modules.iter().map(|hooks| {
-                let exported = (0..hooks.len()).filter(|at| hooks[*at].is_some());
-                exported.fold(HookSet::NONE, |set, at| set | Hook::set(at))
+                let exported = (0..HOOKS.len()).filter(|at| hooks[*at].is_some());
+                Exports {
+                    hooks: exported.fold(HookSet::NONE, |set, at| set | Hook::set(at)),
+                    fetch: hooks[Hook::Fetch as usize].is_some(),
+                    scheduled: hooks[Hook::Scheduled as usize].is_some(),
+                }
             });
             sets.collect()
         })

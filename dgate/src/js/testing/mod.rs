@@ -10,10 +10,10 @@ mod natives;
 mod play;
 mod runner;
 
-use crate::js::compile::files::{LoadError, family};
 use crate::js::compile::{self, Engine, Fault};
 use crate::js::engine::cache::Cache;
 use crate::js::engine::call::{Call, Held};
+use crate::js::engine::env::Env;
 use crate::js::engine::failure::{Failure, Limit};
 use crate::js::engine::meta::{Limits, Meta, Permissions};
 use crate::js::engine::outside::Said;
@@ -21,13 +21,13 @@ use crate::js::engine::services::Services;
 use crate::js::engine::trace::Maps;
 use crate::js::invocation::Invocation;
 use crate::js::invocation::slot::Slot;
-use crate::resource::OnError;
+use crate::resource::{Module, OnError};
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use gateway::Gateway;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
@@ -99,24 +99,22 @@ pub(crate) struct Failed {
 /// Why a test file cannot be loaded.
 #[derive(Debug)]
 pub(crate) enum Unloaded {
-    /// The file cannot be read or compiled.
-    Invalid(LoadError),
+    /// The file does not compile.
+    Invalid(Vec<Fault>),
     /// The code outside its tests has failed.
     Failed(Failed),
 }
 
 impl TestFile {
-    /// Loads a file with its imports, and runs the code outside its tests. `secrets` are available in all its gateways,
-    /// besides the secrets of each gateway.
+    /// Loads a test, which is the first of `modules`, and runs the code outside its tests. `secrets` are available in
+    /// all its gateways, besides the secrets of each gateway.
     pub(crate) async fn load(
         path: &Path,
+        modules: &[Module],
         make: Make,
         secrets: Vec<(String, String)>,
     ) -> Result<Self, Unloaded> {
-        let family = family(path).map_err(Unloaded::Invalid)?;
-        let modules: Vec<_> = family.into_iter().map(|one| one.module).collect();
-        let invalid = |faults: Vec<Fault>| Unloaded::Invalid(LoadError::Invalid(faults));
-        let mut code = compile::test(&modules, MEMORY).map_err(invalid)?;
+        let mut code = compile::test(modules, MEMORY).map_err(Unloaded::Invalid)?;
         code.natives = Some(natives::install);
         let name = modules.first().map(|m| m.name.clone()).unwrap_or_default();
         let entry = format!("./{name}");
@@ -278,6 +276,8 @@ impl World {
             },
             permissions: Permissions::default(),
             on_error: OnError::Fail,
+            env: Env::new(BTreeMap::new()),
+            mentions_cf: false,
             services: self.services.clone(),
             cache: Cache::new(),
             maps: self.maps.clone(),

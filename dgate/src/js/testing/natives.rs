@@ -3,8 +3,8 @@
 use super::gateway::Gateway;
 use super::runner::{self, world};
 use super::{World, play};
+use crate::js::bridge::operation::Answer;
 use crate::js::bridge::request::Request;
-use crate::js::builtins::fetch::Answer;
 use crate::js::engine::operation::{Fail, Outcome};
 use crate::js::engine::text::{JsonText, Text};
 use crate::js::engine::vm::vm;

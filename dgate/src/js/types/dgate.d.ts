@@ -7,7 +7,7 @@
 //   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2023"], "types": [],
 //                          "module": "esnext", "moduleResolution": "bundler" } }
 //
-// The ES library itself declares `Intl`, which modules do not have.
+// The ES library itself declares `Intl`. Modules have a part of it, in `en-US`.
 // Durations are strings such as "250ms", "5s" or "1m30s". Times without a unit are milliseconds.
 
 /** Hooks and their context. */
@@ -67,6 +67,15 @@ declare module "dgate" {
      * too. A rejection is only logged.
      */
     waitUntil(work: Promise<unknown>): void;
+    /** The `env` of the module, with the values of the route. */
+    readonly env: Env;
+    /**
+     * Sends a request, by default `ctx.request`, through the rest of the route: later handlers, then the service. A
+     * service that fails gives the response that the client would get. Only in `fetch` and `requestHandler`.
+     */
+    next(request?: Request | URL | string, init?: RequestInit): Promise<Response>;
+    /** If `fetch` throws after this call and has not read the body, the request goes to the service. */
+    passThroughOnException(): void;
   }
 
   export interface Client {
@@ -74,6 +83,8 @@ declare module "dgate" {
     readonly ip: string | null;
     /** The port of the connection. */
     readonly port: number;
+    /** Its place, network and protocol: the same as `request.cf`. */
+    readonly cf: IncomingRequestCfProperties;
     /** The TLS connection. `cert` is the client certificate, if the domain's `mtls` has accepted one. */
     readonly tls?: {
       /** For example "TLSv1.3". */
@@ -186,7 +197,7 @@ declare module "dgate" {
    * } satisfies Module;
    * ```
    */
-  export interface Module {
+  export interface Module extends ExportedHandler {
     requestModifier?: RequestModifier;
     fetchUpstream?: FetchUpstream;
     /** Another name for `fetchUpstream`. */
@@ -466,6 +477,8 @@ declare module "dgate/test" {
      * objects with a source or other fields.
      */
     modules: (string | ModuleOptions)[];
+    /** The `env` of all modules. Its secrets and collections must be in `secrets` and `collections`. */
+    env?: EnvOptions;
     /** The path or paths of the route. Default "/**". */
     path?: string | string[];
     /** Other fields of the route, such as `strip_path`, `methods` or `max_body`. */
@@ -498,11 +511,16 @@ declare module "dgate/test" {
     source?: string;
     /** Default: the name of the file, or "module-0" and so on. */
     name?: string;
+    /** Adds to the `env` of the gateway. */
+    env?: EnvOptions;
+    api?: "auto" | "workers";
     permissions?: Permissions;
     limits?: Limits;
     isolation?: "shared" | "request" | "thread";
     on_error?: "fail" | "continue";
   }
+
+  export type EnvOptions = Record<string, string | { secret: string } | { collection: string }>;
 
   /** A service, with any field of the resource. */
   export interface ServiceOptions {
@@ -581,520 +599,3 @@ declare module "dgate/test" {
    */
   export function mockFetch(target: string | URL | RegExp, handler: Handler): FetchMock;
 }
-
-// ---------------------------------------------------------------------------------------------------------------
-// Web globals, as specified by WHATWG and W3C. Everything that is not listed here does not exist in modules, such as
-// the DOM, Node APIs, Blob, File, FormData, WebSocket, WebAssembly and Intl. The messages of errors can change.
-// ---------------------------------------------------------------------------------------------------------------
-
-// ---- bodies and headers ----
-
-type BufferSource = ArrayBuffer | ArrayBufferView;
-type BodyInit = string | BufferSource | URLSearchParams | ReadableStream<Uint8Array>;
-type HeadersInit =
-  Headers | Record<string, string> | Iterable<readonly [string, string]> | readonly (readonly [string, string])[];
-
-/** Headers. Names are case-insensitive. An invalid name or value throws a TypeError. */
-interface Headers {
-  append(name: string, value: string): void;
-  delete(name: string): void;
-  /** All values of the header, joined by ", ", or null. */
-  get(name: string): string | null;
-  /** All values of `Set-Cookie`. */
-  getSetCookie(): string[];
-  has(name: string): boolean;
-  /** Replaces all values of the header. */
-  set(name: string, value: string): void;
-  forEach(callback: (value: string, name: string, headers: Headers) => void, thisArg?: unknown): void;
-  /** Sorted by name, in lower case. Values are joined, except those of `Set-Cookie`. */
-  entries(): IterableIterator<[string, string]>;
-  keys(): IterableIterator<string>;
-  values(): IterableIterator<string>;
-  [Symbol.iterator](): IterableIterator<[string, string]>;
-}
-declare var Headers: { prototype: Headers; new (init?: HeadersInit): Headers };
-
-/** The body of a request or response. It can be read once; after that, reading fails with a TypeError. */
-interface Body {
-  /** The body as a stream, or null without a body. */
-  readonly body: ReadableStream<Uint8Array> | null;
-  readonly bodyUsed: boolean;
-  arrayBuffer(): Promise<ArrayBuffer>;
-  bytes(): Promise<Uint8Array>;
-  /** Fails with a SyntaxError for invalid JSON. */
-  json(): Promise<any>;
-  /** As UTF-8. */
-  text(): Promise<string>;
-}
-
-interface RequestInit {
-  /** Default GET. CONNECT, TRACE and TRACK throw a TypeError. */
-  method?: string;
-  headers?: HeadersInit;
-  /** Not allowed with GET and HEAD. */
-  body?: BodyInit | null;
-  signal?: AbortSignal | null;
-  /** Default "follow". With "manual", the response is the redirect itself. */
-  redirect?: "follow" | "error" | "manual";
-  /** Accepted without effect. Bodies always stream. */
-  duplex?: "half";
-}
-
-interface Request extends Body {
-  readonly method: string;
-  /** Absolute. */
-  readonly url: string;
-  readonly headers: Headers;
-  /** For the request of the client, it aborts when the client disconnects. */
-  readonly signal: AbortSignal;
-  /** "manual" for the request of the client, and for requests that are made from it. */
-  readonly redirect: "follow" | "error" | "manual";
-  /** A second request with the same body. Data that only one of them has read stays in memory. */
-  clone(): Request;
-}
-declare var Request: { prototype: Request; new (input: string | URL | Request, init?: RequestInit): Request };
-
-interface ResponseInit {
-  /** From 200 to 599. Default 200. */
-  status?: number;
-  /** Not sent over HTTP/2. */
-  statusText?: string;
-  headers?: HeadersInit;
-}
-
-interface Response extends Body {
-  readonly status: number;
-  readonly statusText: string;
-  /** Status 200 to 299. */
-  readonly ok: boolean;
-  readonly headers: Headers;
-  readonly type: "default" | "basic" | "error";
-  /** The URL after redirects. Empty if the response does not come from `fetch`. */
-  readonly url: string;
-  readonly redirected: boolean;
-  clone(): Response;
-}
-declare var Response: {
-  prototype: Response;
-  /** Status 204, 205 and 304 cannot have a body. An empty text counts as none. */
-  new (body?: BodyInit | null, init?: ResponseInit): Response;
-  error(): Response;
-  /** `data` as JSON, with its content type. */
-  json(data: unknown, init?: ResponseInit): Response;
-  /** @param status 301, 302, 303, 307 or 308; default 302 */
-  redirect(url: string | URL, status?: number): Response;
-};
-
-/**
- * Sends a request over http or https. It fails with a TypeError for network errors, invalid URLs and addresses
- * without a `net` permission, but not for error statuses. An aborted signal also ends the reading of the body. gzip,
- * deflate, br and zstd are decoded when you read the body.
- */
-declare function fetch(input: string | URL | Request, init?: RequestInit): Promise<Response>;
-
-// ---- URLs ----
-
-interface URL {
-  hash: string;
-  host: string;
-  hostname: string;
-  href: string;
-  readonly origin: string;
-  password: string;
-  pathname: string;
-  port: string;
-  protocol: string;
-  search: string;
-  /** Changes to it change the URL. */
-  readonly searchParams: URLSearchParams;
-  username: string;
-  toString(): string;
-  toJSON(): string;
-}
-declare var URL: {
-  prototype: URL;
-  /** Throws a TypeError for an invalid URL. */
-  new (url: string | URL, base?: string | URL): URL;
-  canParse(url: string | URL, base?: string | URL): boolean;
-};
-
-interface URLSearchParams {
-  readonly size: number;
-  append(name: string, value: string): void;
-  delete(name: string, value?: string): void;
-  get(name: string): string | null;
-  getAll(name: string): string[];
-  has(name: string, value?: string): boolean;
-  set(name: string, value: string): void;
-  sort(): void;
-  toString(): string;
-  forEach(callback: (value: string, name: string, params: URLSearchParams) => void, thisArg?: unknown): void;
-  entries(): IterableIterator<[string, string]>;
-  keys(): IterableIterator<string>;
-  values(): IterableIterator<string>;
-  [Symbol.iterator](): IterableIterator<[string, string]>;
-}
-declare var URLSearchParams: {
-  prototype: URLSearchParams;
-  new (init?: string | URLSearchParams | Record<string, string> | Iterable<readonly [string, string]>): URLSearchParams;
-};
-
-// ---- text ----
-
-interface TextEncoder {
-  readonly encoding: "utf-8";
-  encode(input?: string): Uint8Array;
-  encodeInto(source: string, destination: Uint8Array): { read: number; written: number };
-}
-declare var TextEncoder: { prototype: TextEncoder; new (): TextEncoder };
-
-interface TextDecoder {
-  readonly encoding: string;
-  readonly fatal: boolean;
-  readonly ignoreBOM: boolean;
-  /**
-   * With `stream`, an incomplete character is kept for the next call. With `fatal`, invalid bytes throw a TypeError.
-   */
-  decode(input?: BufferSource, options?: { stream?: boolean }): string;
-}
-declare var TextDecoder: {
-  prototype: TextDecoder;
-  /** @param label an encoding, such as "utf-8". Unknown ones throw a RangeError */
-  new (label?: string, options?: { fatal?: boolean; ignoreBOM?: boolean }): TextDecoder;
-};
-
-/** Decodes Base64 to a string of bytes. Invalid input throws an InvalidCharacterError. */
-declare function atob(data: string): string;
-/** Encodes a string of bytes as Base64. Characters above U+00FF throw an InvalidCharacterError. */
-declare function btoa(data: string): string;
-
-// ---- events and aborting ----
-
-interface EventInit {
-  bubbles?: boolean;
-  cancelable?: boolean;
-}
-interface Event {
-  readonly type: string;
-  readonly target: EventTarget | null;
-  readonly currentTarget: EventTarget | null;
-  readonly bubbles: boolean;
-  readonly cancelable: boolean;
-  readonly defaultPrevented: boolean;
-  readonly timeStamp: number;
-  preventDefault(): void;
-  stopImmediatePropagation(): void;
-  stopPropagation(): void;
-}
-declare var Event: { prototype: Event; new (type: string, init?: EventInit): Event };
-
-type EventListenerOrObject = ((event: Event) => void) | { handleEvent(event: Event): void };
-interface EventTarget {
-  addEventListener(
-    type: string,
-    listener: EventListenerOrObject | null,
-    options?: { once?: boolean; signal?: AbortSignal } | boolean,
-  ): void;
-  removeEventListener(
-    type: string,
-    listener: EventListenerOrObject | null,
-    options?: { capture?: boolean } | boolean,
-  ): void;
-  dispatchEvent(event: Event): boolean;
-}
-declare var EventTarget: { prototype: EventTarget; new (): EventTarget };
-
-interface AbortSignal extends EventTarget {
-  readonly aborted: boolean;
-  readonly reason: any;
-  onabort: ((this: AbortSignal, event: Event) => void) | null;
-  throwIfAborted(): void;
-}
-declare var AbortSignal: {
-  prototype: AbortSignal;
-  abort(reason?: unknown): AbortSignal;
-  /** Aborts after this time, with a TimeoutError. */
-  timeout(milliseconds: number): AbortSignal;
-  /** Aborts as soon as one of them does. */
-  any(signals: Iterable<AbortSignal>): AbortSignal;
-};
-
-interface AbortController {
-  readonly signal: AbortSignal;
-  /** The default reason is an AbortError. */
-  abort(reason?: unknown): void;
-}
-declare var AbortController: { prototype: AbortController; new (): AbortController };
-
-/** An error of a web API, with a name such as "AbortError", "TimeoutError" or "DataCloneError". */
-interface DOMException extends Error {
-  readonly code: number;
-}
-declare var DOMException: { prototype: DOMException; new (message?: string, name?: string): DOMException };
-
-// ---- time and tasks ----
-
-/** Calls a function after this many milliseconds, within the `wall` limit. Exceptions are logged. */
-declare function setTimeout<A extends unknown[]>(callback: (...args: A) => void, delay?: number, ...args: A): number;
-declare function setInterval<A extends unknown[]>(callback: (...args: A) => void, delay?: number, ...args: A): number;
-declare function clearTimeout(id: number | undefined): void;
-declare function clearInterval(id: number | undefined): void;
-declare function queueMicrotask(callback: () => void): void;
-
-interface Performance {
-  /** Milliseconds since `timeOrigin`. Never decreases. */
-  now(): number;
-  /** When the engine started, in milliseconds since 1970. */
-  readonly timeOrigin: number;
-}
-declare var performance: Performance;
-
-/**
- * A deep copy, also of cycles, dates, maps, sets, buffers and errors. Functions and symbols throw a DataCloneError.
- */
-declare function structuredClone<T>(value: T, options?: { transfer?: ArrayBuffer[] }): T;
-
-// ---- console ----
-
-/** Writes to the log of the gateway, with the request id and the name of the module. */
-interface Console {
-  debug(...data: unknown[]): void;
-  error(...data: unknown[]): void;
-  info(...data: unknown[]): void;
-  /** The same as `info`. */
-  log(...data: unknown[]): void;
-  warn(...data: unknown[]): void;
-}
-declare var console: Console;
-
-// ---- crypto ----
-
-type KeyFormat = "raw" | "pkcs8" | "spki" | "jwk";
-type KeyUsage = "encrypt" | "decrypt" | "sign" | "verify";
-// Names are open strings, so that `const algorithm = { name: "HMAC", … }` fits: a wrong one is a NotSupportedError.
-type AlgorithmName = "HMAC" | "AES-GCM" | "RSASSA-PKCS1-v1_5" | "RSA-PSS" | "ECDSA" | "Ed25519" | (string & {});
-type DigestName = "SHA-1" | "SHA-256" | "SHA-384" | "SHA-512" | (string & {});
-type HashIdentifier = DigestName | { name: DigestName };
-
-interface AesGcmParams {
-  name: AlgorithmName;
-  /** 12 bytes. Never use it twice with the same key. */
-  iv: BufferSource;
-  additionalData?: BufferSource;
-  /** In bits. Default 128. */
-  tagLength?: number;
-}
-/** For importKey. */
-interface ImportParams {
-  name: AlgorithmName;
-  /** HMAC and RSA: the hash of signatures. */
-  hash?: HashIdentifier;
-  /** ECDSA: "P-256" or "P-384". */
-  namedCurve?: string;
-  /** HMAC: length of the key in bits. */
-  length?: number;
-}
-/** For sign and verify. */
-interface SignParams {
-  name: AlgorithmName;
-  /** ECDSA. */
-  hash?: HashIdentifier;
-  /** RSA-PSS: length in bytes. */
-  saltLength?: number;
-}
-
-interface JsonWebKey {
-  kty?: string;
-  alg?: string;
-  use?: string;
-  key_ops?: string[];
-  ext?: boolean;
-  crv?: string;
-  x?: string;
-  y?: string;
-  d?: string;
-  n?: string;
-  e?: string;
-  p?: string;
-  q?: string;
-  dp?: string;
-  dq?: string;
-  qi?: string;
-  k?: string;
-}
-
-interface CryptoKey {
-  readonly type: "secret" | "public" | "private";
-  readonly extractable: boolean;
-  readonly algorithm: { readonly name: string; readonly [parameter: string]: unknown };
-  readonly usages: KeyUsage[];
-}
-declare var CryptoKey: { prototype: CryptoKey };
-interface CryptoKeyPair {
-  publicKey: CryptoKey;
-  privateKey: CryptoKey;
-}
-
-/**
- * Errors are NotSupportedError for an unknown algorithm, InvalidAccessError for a key that does not allow the
- * operation, DataError for an invalid key, and OperationError for other failures, such as decrypting changed data.
- */
-interface SubtleCrypto {
-  digest(algorithm: HashIdentifier, data: BufferSource): Promise<ArrayBuffer>;
-  sign(algorithm: AlgorithmName | SignParams, key: CryptoKey, data: BufferSource): Promise<ArrayBuffer>;
-  /** False for an invalid signature. Takes constant time. */
-  verify(
-    algorithm: AlgorithmName | SignParams,
-    key: CryptoKey,
-    signature: BufferSource,
-    data: BufferSource,
-  ): Promise<boolean>;
-  encrypt(algorithm: AesGcmParams, key: CryptoKey, data: BufferSource): Promise<ArrayBuffer>;
-  decrypt(algorithm: AesGcmParams, key: CryptoKey, data: BufferSource): Promise<ArrayBuffer>;
-  importKey(
-    format: "jwk",
-    key: JsonWebKey,
-    algorithm: AlgorithmName | ImportParams,
-    extractable: boolean,
-    usages: readonly KeyUsage[],
-  ): Promise<CryptoKey>;
-  importKey(
-    format: Exclude<KeyFormat, "jwk">,
-    key: BufferSource,
-    algorithm: AlgorithmName | ImportParams,
-    extractable: boolean,
-    usages: readonly KeyUsage[],
-  ): Promise<CryptoKey>;
-  /** The key must be extractable. */
-  exportKey(format: "jwk", key: CryptoKey): Promise<JsonWebKey>;
-  exportKey(format: Exclude<KeyFormat, "jwk">, key: CryptoKey): Promise<ArrayBuffer>;
-  /** AES-GCM (128 or 256 bits), HMAC. */
-  generateKey(
-    algorithm: { name: AlgorithmName; length: number } | { name: AlgorithmName; hash: HashIdentifier },
-    extractable: boolean,
-    usages: readonly KeyUsage[],
-  ): Promise<CryptoKey>;
-  /** Ed25519, ECDSA. */
-  generateKey(
-    algorithm: "Ed25519" | { name: "Ed25519" } | { name: AlgorithmName; namedCurve: string },
-    extractable: boolean,
-    usages: readonly KeyUsage[],
-  ): Promise<CryptoKeyPair>;
-}
-declare var SubtleCrypto: { prototype: SubtleCrypto };
-
-interface Crypto {
-  readonly subtle: SubtleCrypto;
-  /** Fills an array of integers with up to 65536 random bytes. More throw a QuotaExceededError. */
-  getRandomValues<T extends ArrayBufferView>(array: T): T;
-  /** Version 4. */
-  randomUUID(): `${string}-${string}-${string}-${string}-${string}`;
-}
-declare var Crypto: { prototype: Crypto };
-declare var crypto: Crypto;
-
-// ---- streams ----
-
-interface QueuingStrategy<T> {
-  highWaterMark?: number;
-  size?: (chunk: T) => number;
-}
-interface StreamPipeOptions {
-  preventAbort?: boolean;
-  preventCancel?: boolean;
-  preventClose?: boolean;
-  signal?: AbortSignal;
-}
-
-interface ReadableStreamDefaultController<R> {
-  readonly desiredSize: number | null;
-  close(): void;
-  enqueue(chunk: R): void;
-  error(reason?: unknown): void;
-}
-interface UnderlyingSource<R> {
-  start?(controller: ReadableStreamDefaultController<R>): void | Promise<void>;
-  pull?(controller: ReadableStreamDefaultController<R>): void | Promise<void>;
-  cancel?(reason?: unknown): void | Promise<void>;
-}
-type ReadableStreamReadResult<R> = { done: false; value: R } | { done: true; value: R | undefined };
-interface ReadableStreamDefaultReader<R> {
-  readonly closed: Promise<undefined>;
-  cancel(reason?: unknown): Promise<void>;
-  read(): Promise<ReadableStreamReadResult<R>>;
-  releaseLock(): void;
-}
-interface ReadableStream<R = any> extends AsyncIterable<R> {
-  readonly locked: boolean;
-  cancel(reason?: unknown): Promise<void>;
-  getReader(): ReadableStreamDefaultReader<R>;
-  pipeThrough<T>(
-    transform: { readable: ReadableStream<T>; writable: WritableStream<R> },
-    options?: StreamPipeOptions,
-  ): ReadableStream<T>;
-  pipeTo(destination: WritableStream<R>, options?: StreamPipeOptions): Promise<void>;
-  tee(): [ReadableStream<R>, ReadableStream<R>];
-}
-declare var ReadableStream: {
-  prototype: ReadableStream;
-  new <R = any>(source?: UnderlyingSource<R>, strategy?: QueuingStrategy<R>): ReadableStream<R>;
-};
-
-interface WritableStreamDefaultController {
-  readonly signal: AbortSignal;
-  error(reason?: unknown): void;
-}
-interface UnderlyingSink<W> {
-  start?(controller: WritableStreamDefaultController): void | Promise<void>;
-  write?(chunk: W, controller: WritableStreamDefaultController): void | Promise<void>;
-  close?(): void | Promise<void>;
-  abort?(reason?: unknown): void | Promise<void>;
-}
-interface WritableStreamDefaultWriter<W> {
-  readonly closed: Promise<undefined>;
-  readonly desiredSize: number | null;
-  readonly ready: Promise<undefined>;
-  abort(reason?: unknown): Promise<void>;
-  close(): Promise<void>;
-  releaseLock(): void;
-  write(chunk: W): Promise<void>;
-}
-interface WritableStream<W = any> {
-  readonly locked: boolean;
-  abort(reason?: unknown): Promise<void>;
-  close(): Promise<void>;
-  getWriter(): WritableStreamDefaultWriter<W>;
-}
-declare var WritableStream: {
-  prototype: WritableStream;
-  new <W = any>(sink?: UnderlyingSink<W>, strategy?: QueuingStrategy<W>): WritableStream<W>;
-};
-
-interface TransformStreamDefaultController<O> {
-  readonly desiredSize: number | null;
-  enqueue(chunk: O): void;
-  error(reason?: unknown): void;
-  terminate(): void;
-}
-interface Transformer<I, O> {
-  start?(controller: TransformStreamDefaultController<O>): void | Promise<void>;
-  transform?(chunk: I, controller: TransformStreamDefaultController<O>): void | Promise<void>;
-  flush?(controller: TransformStreamDefaultController<O>): void | Promise<void>;
-}
-interface TransformStream<I = any, O = any> {
-  readonly readable: ReadableStream<O>;
-  readonly writable: WritableStream<I>;
-}
-declare var TransformStream: {
-  prototype: TransformStream;
-  new <I = any, O = any>(
-    transformer?: Transformer<I, O>,
-    writable?: QueuingStrategy<I>,
-    readable?: QueuingStrategy<O>,
-  ): TransformStream<I, O>;
-};
-
-declare var CountQueuingStrategy: { new (init: { highWaterMark: number }): Required<QueuingStrategy<any>> };
-declare var ByteLengthQueuingStrategy: {
-  new (init: { highWaterMark: number }): Required<QueuingStrategy<ArrayBufferView>>;
-};

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod consumers;
+mod env;
 mod matching;
 mod modules;
 mod notices;

@@ -4,7 +4,7 @@
 use super::Run;
 use super::secrets::same;
 use crate::config::nearest;
-use crate::resource::{self, Key, Kind, Stored};
+use crate::resource::{self, Key, Kind, Spec, Stored};
 use dgate_core::hook::{HookSet, Hooks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,10 +49,25 @@ impl Hookless {
 #[derive(Clone)]
 pub(super) struct KeptModules {
     pub(super) stored: Vec<Arc<Stored>>,
+    /// The secrets that their `env` may name.
+    secrets: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
-    compiled: crate::js::Modules,
+    pub(super) compiled: crate::js::Modules,
+    #[cfg(feature = "js")]
+    schedule: Arc<[Trigger]>,
+}
+
+/// An entry of the `schedule` of a module.
+#[cfg(feature = "js")]
+pub(crate) struct Trigger {
+    pub(crate) key: Key,
+    /// The expression as it is written, and its index.
+    pub(crate) text: String,
+    pub(crate) index: usize,
+    pub(crate) cron: resource::Cron,
+    pub(crate) module: Arc<crate::js::JsModule>,
 }
 
 impl KeptModules {
@@ -73,6 +88,14 @@ impl KeptModules {
 
 #[cfg(feature = "js")]
 impl super::Snapshot {
+    /// The schedules of all modules of the live version.
+    pub(crate) fn triggers(&self) -> impl Iterator<Item = &Trigger> {
+        self.kept
+            .modules
+            .values()
+            .flat_map(|modules| &*modules.schedule)
+    }
+
     /// A module of the live version.
     pub(crate) fn module(&self, key: &Key) -> Option<Arc<crate::js::JsModule>> {
         self.kept
@@ -89,13 +112,22 @@ impl Run<'_> {
         let mut all: BTreeMap<&str, Vec<Arc<Stored>>> = BTreeMap::new();
         for (key, stored) in self.state.of_kind(Kind::Module) {
             self.namespace_of(key);
+            if let Spec::Module(module) = &stored.spec {
+                self.check_env(key, "/env", &module.env);
+            }
             all.entry(&key.namespace).or_default().push(stored.clone());
         }
         for (namespace, stored) in all {
             let known = self.old.and_then(|o| o.modules.get(namespace));
+            let secrets = match stored.iter().any(|module| super::env::has_secret(module)) {
+                true => self.secrets_of(namespace),
+                false => Vec::new(),
+            };
             let kept = match known {
-                Some(known) if same(&known.stored, &stored) => Some(known.clone()),
-                known => self.compile_modules(namespace, stored, known),
+                Some(known) if same(&known.stored, &stored) && same(&known.secrets, &secrets) => {
+                    Some(known.clone())
+                }
+                known => self.compile_modules(namespace, stored, secrets, known),
             };
             if let Some(kept) = kept {
                 self.kept.modules.insert(namespace.to_owned(), kept);
@@ -108,11 +140,11 @@ impl Run<'_> {
         &mut self,
         namespace: &str,
         stored: Vec<Arc<Stored>>,
+        secrets: Vec<Arc<Stored>>,
         previous: Option<&KeptModules>,
     ) -> Option<KeptModules> {
         use crate::config::{Span, Within};
         use crate::js::{Fault, Source};
-        use crate::resource::Spec;
 
         let sources: Vec<_> = stored
             .iter()
@@ -128,7 +160,8 @@ impl Run<'_> {
         let since = made.map_or(time::OffsetDateTime::UNIX_EPOCH, |ns| ns.created_at);
         let previous = previous.map(|p| &p.compiled);
         let engine = &self.compiler.engine;
-        let compiled = engine.compile_since(namespace, since, &sources, previous);
+        let secret = |name: &str| self.secret(namespace, name);
+        let compiled = engine.compile_since(namespace, since, &sources, previous, &secret);
         let place = |fault: &Fault| match fault.position {
             Some((line, column)) => format!("{line}:{column}: {}", fault.detail),
             None => fault.detail.clone(),
@@ -154,8 +187,24 @@ impl Run<'_> {
             let module: Arc<dyn Hooks> = compiled.get(name)?;
             Some((name.clone(), module))
         });
+        let mut schedule = Vec::new();
+        for Source { module, .. } in &sources {
+            let texts = module.schedule.iter().enumerate();
+            let once = texts.filter(|(at, text)| !module.schedule[..*at].contains(text));
+            schedule.extend(once.filter_map(|(index, text)| {
+                Some(Trigger {
+                    key: Key::new(Kind::Module, namespace, &*module.name),
+                    text: text.clone(),
+                    index,
+                    cron: resource::Cron::parse(text).ok()?,
+                    module: compiled.get(&module.name)?,
+                })
+            }));
+        }
         let warnings = compiled.warnings();
         Some(KeptModules {
+            secrets,
+            schedule: schedule.into(),
             hooks: hooks.collect(),
             warnings: warnings
                 .iter()
@@ -174,6 +223,7 @@ impl Run<'_> {
         &mut self,
         _: &str,
         stored: Vec<Arc<Stored>>,
+        _: Vec<Arc<Stored>>,
         _: Option<&KeptModules>,
     ) -> Option<KeptModules> {
         for stored in stored {
@@ -193,6 +243,9 @@ impl Run<'_> {
         let mut found = Vec::with_capacity(spec.modules.len());
         for (at, name) in spec.modules.iter().enumerate() {
             let pointer = format!("/modules/{at}");
+            if let Some(env) = spec.module_env.get(name) {
+                self.check_env(key, &format!("{pointer}/env"), env);
+            }
             if spec.modules[..at].contains(name) {
                 self.invalid(key, pointer, format!("module `{name}` is listed twice"));
             } else if state

@@ -203,7 +203,10 @@ impl Run<'_> {
         let namespace = &inputs.route.spec.key().namespace;
         let has_key = |stored: &Arc<Stored>| matches!(&stored.spec, Spec::Service(service) if has_secret_key(service));
         let mut services = inputs.service.iter().chain(&inputs.fallback);
-        let mut named = match inputs.plugins().any(mentions) || services.any(has_key) {
+        let mut named = match inputs.plugins().any(mentions)
+            || services.any(has_key)
+            || super::env::has_secret(&inputs.route)
+        {
             true => self.secrets_of(namespace),
             false => Vec::new(),
         };
@@ -413,7 +416,11 @@ impl Run<'_> {
                 .rposition(authenticates)
                 .map_or(0, |at| at + 1),
             plugins,
-            end: stack::end(&inputs.modules, upstream_path.as_ref(), upstream),
+            end: stack::end(
+                &self.with_env(spec, &inputs.modules),
+                upstream_path.as_ref(),
+                upstream,
+            ),
         };
         let limit = BodyLimitLayer::of_route(info.max_body);
         let owners = [

@@ -77,7 +77,7 @@ impl Revealed {
 }
 
 impl Run<'_> {
-    fn secret(&self, namespace: &str, name: &str) -> Option<String> {
+    pub(super) fn secret(&self, namespace: &str, name: &str) -> Option<String> {
         let stored = self.state.get(&Key::new(Kind::Secret, namespace, name))?;
         match &stored.spec {
             Spec::Secret(secret) => secret.data.clone(),

@@ -38,7 +38,12 @@ pub(in crate::cli) struct Start {
 impl Start {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         let what = "rollout start";
-        let merged = Merged::read(&self.files, &Passphrase::default(), what)?;
+        let merged = Merged::read(
+            &self.files,
+            &Passphrase::default(),
+            &self.client.connection,
+            what,
+        )?;
         let (api, output) = (self.client.connection.open()?, &self.client.output);
         let settings = self.settings.to_json(self.message.as_deref());
         let rollout = send(&api, what, &merged, body(what, &merged, settings)?)?;

@@ -27,10 +27,12 @@ struct Options {
     #[serde(default)]
     route: Map<String, Value>,
     service: Option<Value>,
-    #[serde(default, rename = "collections")]
-    _collections: IgnoredAny,
+    #[serde(default)]
+    collections: Value,
     #[serde(default)]
     secrets: Map<String, Value>,
+    #[serde(default)]
+    env: Map<String, Value>,
     permissions: Option<Value>,
     limits: Option<Value>,
     consumer: Option<Consumer>,
@@ -56,8 +58,12 @@ struct Consumer {
     metadata: Value,
 }
 
-/// Creates the gateway of a test.
-pub(super) fn make(program: Builder, plan: Plan) -> Result<Serve, String> {
+/// Creates the gateway of a test. `env` has the values of `--env`.
+pub(super) fn make(
+    program: Builder,
+    plan: Plan,
+    env: &[(String, String)],
+) -> Result<Serve, String> {
     let options: Options = serde_json::from_value(plan.options).map_err(|e| e.to_string())?;
     let mut sources = Sources::default();
     let mut own: HashMap<String, Map<String, Value>> = HashMap::new();
@@ -79,6 +85,14 @@ pub(super) fn make(program: Builder, plan: Plan) -> Result<Serve, String> {
                 fields.insert(field.to_owned(), value.clone());
             }
         }
+        // Later values win: the command line, the gateway, the module.
+        let given = env.iter().map(|(name, value)| (name.clone(), json!(value)));
+        let shared: Map<_, _> = given.chain(options.env.clone()).collect();
+        if !shared.is_empty()
+            && let Value::Object(own) = fields.entry("env").or_insert_with(|| json!({}))
+        {
+            *own = shared.into_iter().chain(std::mem::take(own)).collect();
+        }
         Value::Object(fields)
     });
     let mut route = options.route;
@@ -94,14 +108,31 @@ pub(super) fn make(program: Builder, plan: Plan) -> Result<Serve, String> {
     if service.is_some() {
         route.insert("service".to_owned(), "service".into());
     }
+    // The test has its own stores, but `env` can name only resources that exist.
+    let in_env = |kind: &str, name: &str| {
+        let envs = modules
+            .iter()
+            .filter_map(|module| module["env"].as_object());
+        envs.flat_map(Map::values).any(|value| value[kind] == name)
+    };
+    let secrets = options
+        .secrets
+        .iter()
+        .filter(|(name, _)| in_env("secret", name));
+    let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
+    let collections = options.collections.as_array().into_iter().flatten();
+    let collections = collections.filter_map(|one| one.as_str().or(one["name"].as_str()));
+    let collections = collections.filter(|name| in_env("collection", name));
     let mut bundle = json!({
+        "secrets": Vec::from_iter(secrets),
+        "collections": Vec::from_iter(collections.map(|name| json!({"name": name}))),
         "namespaces": [{"name": options.namespace.as_deref().unwrap_or("default")}],
         "modules": modules,
         "services": service.into_iter().collect::<Vec<_>>(),
         "routes": [route],
     });
     if let Some(namespace) = &options.namespace {
-        for list in ["modules", "services", "routes"] {
+        for list in ["secrets", "collections", "modules", "services", "routes"] {
             for item in bundle[list].as_array_mut().into_iter().flatten() {
                 item["namespace"] = json!(namespace);
             }
@@ -165,7 +196,8 @@ fn add(
 
 /// The file for a name without extension.
 fn beside(folder: &Path, name: &str) -> Result<PathBuf, String> {
-    let candidates = ["ts", "js"].map(|extension| folder.join(format!("{name}.{extension}")));
+    let candidates =
+        ["ts", "js", "tsx", "jsx"].map(|extension| folder.join(format!("{name}.{extension}")));
     let mut all = candidates.into_iter().chain([folder.join(name)]);
     let found = all.find(|path| path.is_file());
     // Messages show `./x` without the dot.

@@ -2,13 +2,16 @@
 
 mod gateway;
 
+use super::run::variable;
 use super::secrets::{self, Secrets};
-use super::show::{Texts, fault};
+use super::show::{Texts, fault, report};
 use super::{printed, runtime};
+use crate::cli::bundler::{Unread, family};
 use crate::cli::words::Words;
 use crate::cli::{INVALID, complain};
+use crate::config::ConfigError;
 use crate::js::testing::{Failed, Make, Mode, TestFile, Unloaded};
-use crate::js::{LoadError, Said, family};
+use crate::js::{Fault, InFile, Said};
 use crate::start::Builder;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -25,6 +28,9 @@ pub(in crate::cli) struct Test {
     /// Run only tests whose name or group name contains this text; case is ignored
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
     filter: Option<String>,
+    /// Text in `env` of all modules of the tests' gateways, unless a test sets another one; repeatable
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
     #[command(flatten)]
     secrets: secrets::Options,
 }
@@ -54,7 +60,8 @@ impl Test {
         let runtime = runtime()?;
         let secrets = self.secrets.read()?;
         let filter = self.filter.as_deref().map(str::to_lowercase);
-        let make: Make = Arc::new(move |plan| gateway::make(program.clone(), plan));
+        let env = self.env.clone();
+        let make: Make = Arc::new(move |plan| gateway::make(program.clone(), plan, &env));
         let mut count = Count::default();
         let mut out = std::io::stdout();
         let ran = runtime.block_on(async {
@@ -101,7 +108,8 @@ fn find(path: &Path, named: bool, files: &mut Vec<PathBuf>) -> Result<(), String
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if !std::fs::metadata(path).map_err(wrong)?.is_dir() {
-        if named || name.ends_with(".test.ts") || name.ends_with(".test.js") {
+        let ends = [".test.ts", ".test.js", ".test.tsx", ".test.jsx"];
+        if named || ends.iter().any(|end| name.ends_with(end)) {
             let path = path.strip_prefix("./").unwrap_or(path);
             files.push(path.to_owned());
         }
@@ -129,16 +137,19 @@ async fn run(
     out: &mut impl Write,
 ) -> std::io::Result<()> {
     let texts = texts(path);
-    let file = match TestFile::load(path, make, secrets.clone()).await {
+    let family = match family(path) {
+        Ok(family) => family,
+        Err(Unread::Bundle(problems)) => {
+            let errors = report(&ConfigError::of(None, problems).into());
+            return not_compiled(path, &errors, count, out);
+        }
+        Err(error) => return not_compiled(path, &error.to_string(), count, out),
+    };
+    let modules: Vec<_> = family.iter().map(|one| one.module.clone()).collect();
+    let file = match TestFile::load(path, &modules, make, secrets.clone()).await {
         Ok(file) => file,
-        Err(Unloaded::Invalid(error)) => {
-            count.invalid += 1;
-            writeln!(out, "{}", path.display())?;
-            return writeln!(
-                out,
-                "  FAIL  it does not compile\n{}",
-                indented(&invalid(path, &error))
-            );
+        Err(Unloaded::Invalid(faults)) => {
+            return not_compiled(path, &invalid(path, &family, &faults), count, out);
         }
         Err(Unloaded::Failed(failed)) => {
             count.failed += 1;
@@ -203,15 +214,25 @@ fn texts(path: &Path) -> Texts {
     }))
 }
 
-fn invalid(path: &Path, error: &LoadError) -> String {
-    let LoadError::Invalid(faults) = error else {
-        return error.to_string();
-    };
-    let known = family(path).unwrap_or_default();
-    let lines = faults.iter().map(|one| {
-        let known = known.iter().find(|f| f.module.name == one.module);
-        fault(known.map_or(path, |f| &f.path), one)
-    });
+fn not_compiled(
+    path: &Path,
+    errors: &str,
+    count: &mut Count,
+    out: &mut impl Write,
+) -> std::io::Result<()> {
+    count.invalid += 1;
+    writeln!(out, "{}", path.display())?;
+    writeln!(out, "  FAIL  it does not compile\n{}", indented(errors))
+}
+
+fn invalid(path: &Path, family: &[InFile], faults: &[Fault]) -> String {
+    let lines =
+        faults.iter().map(
+            |one| match family.iter().find(|f| f.module.name == one.module) {
+                Some(known) => fault(&known.path, &known.module.source, one),
+                None => fault(path, "", one),
+            },
+        );
     lines.collect::<Vec<_>>().join("\n")
 }
 

@@ -1,7 +1,7 @@
 //! Algorithms and errors. JavaScript passes hashes and curves as an index into the lists of `crypto.js`.
 
 use crate::js::engine::operation::throw_dom;
-use aws_lc_rs::{digest, hkdf, hmac, pbkdf2, signature};
+use aws_lc_rs::{agreement, digest, hkdf, hmac, pbkdf2, signature};
 use rquickjs::Ctx;
 
 /// Why an operation of `crypto.subtle` failed. The variants correspond to the `DOMException` names of the W3C standard.
@@ -99,7 +99,7 @@ impl Hash {
     }
 }
 
-/// An elliptic curve for ECDSA, in the order of `CURVES` in `crypto.js`.
+/// An elliptic curve for ECDSA and ECDH, in the order of `CURVES` in `crypto.js`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Curve {
     P256,
@@ -139,6 +139,14 @@ impl Curve {
             Self::P256 => Hash::Sha256,
             Self::P384 => Hash::Sha384,
             Self::P521 => Hash::Sha512,
+        }
+    }
+
+    pub(super) fn agreement(self) -> &'static agreement::Algorithm {
+        match self {
+            Self::P256 => &agreement::ECDH_P256,
+            Self::P384 => &agreement::ECDH_P384,
+            Self::P521 => &agreement::ECDH_P521,
         }
     }
 

@@ -1,7 +1,6 @@
-import native from "dgate:native";
-import { tag } from "dgate:idl";
+import { natives, tag } from "dgate:idl";
 
-const c = native.crypto;
+const c = natives("dgate:webcrypto");
 
 const HASHES = ["SHA-1", "SHA-256", "SHA-384", "SHA-512"];
 const CURVES = ["P-256", "P-384", "P-521"];
@@ -11,14 +10,25 @@ const [ENCRYPT, DECRYPT, SIGN, VERIFY, DERIVE_KEY, DERIVE_BITS, WRAP, UNWRAP] = 
 
 const PAIR = { own: SIGN, open: VERIFY, pair: true, use: "sig", ops: ["sign", "verify", "importKey", "exportKey", "generateKey"] };
 const KDF = { own: DERIVE_KEY | DERIVE_BITS, open: 0, ops: ["deriveBits", "importKey"] };
+const KEY = ["importKey", "exportKey", "generateKey"];
+const AES = { own: ENCRYPT | DECRYPT | WRAP | UNWRAP, open: 0, kty: "oct", use: "enc", aes: true, ops: ["encrypt", "decrypt", "wrapKey", "unwrapKey", ...KEY] };
+const AGREEMENT = { own: DERIVE_KEY | DERIVE_BITS, open: 0, pair: true, use: "enc", ops: ["deriveBits", ...KEY] };
+const NONE = new Uint8Array();
+// `own` are the usages of secret and private keys, and `open` those of public keys.
 const ALGORITHMS = {
   __proto__: null,
   "HMAC": { ...PAIR, name: "HMAC", own: SIGN | VERIFY, open: 0, pair: false, kty: "oct", by: "hash", jwa: "HS" },
-  "AES-GCM": { name: "AES-GCM", own: ENCRYPT | DECRYPT | WRAP | UNWRAP, open: 0, kty: "oct", use: "enc", ops: ["encrypt", "decrypt", "importKey", "exportKey", "generateKey"] },
+  "AES-CBC": { ...AES, name: "AES-CBC" },
+  "AES-CTR": { ...AES, name: "AES-CTR" },
+  "AES-GCM": { ...AES, name: "AES-GCM" },
+  "AES-KW": { ...AES, name: "AES-KW", own: WRAP | UNWRAP, ops: ["wrapKey", "unwrapKey", ...KEY] },
+  "RSA-OAEP": { name: "RSA-OAEP", own: DECRYPT | UNWRAP, open: ENCRYPT | WRAP, pair: true, kty: "RSA", use: "enc", by: "hash", ops: AES.ops },
   "RSASSA-PKCS1-V1_5": { ...PAIR, name: "RSASSA-PKCS1-v1_5", kty: "RSA", by: "hash", jwa: "RS" },
   "RSA-PSS": { ...PAIR, name: "RSA-PSS", kty: "RSA", by: "hash", jwa: "PS" },
   "ECDSA": { ...PAIR, name: "ECDSA", kty: "EC", by: "curve" },
   "ED25519": { ...PAIR, name: "Ed25519", kty: "OKP" },
+  "ECDH": { ...AGREEMENT, name: "ECDH", kty: "EC", by: "curve" },
+  "X25519": { ...AGREEMENT, name: "X25519", kty: "OKP" },
   "HKDF": { ...KDF, name: "HKDF" },
   "PBKDF2": { ...KDF, name: "PBKDF2" },
 };
@@ -141,9 +151,12 @@ function keyOf(material, of, index, extractable, bits) {
   return new CryptoKey(TOKEN, { material, type, of, index, bits, extractable: type === "public" || extractable, algorithm });
 }
 
+// The values of a JWK's `alg`. Keys for key agreement may have any.
 const jwaOf = (of, index, length) => {
   if (of.jwa) return [of.jwa + HASHES[index].slice(4)];
-  if (of.name === "AES-GCM") return [`A${length}GCM`];
+  if (of.aes) return [`A${length}${of.name.slice(4)}`];
+  if (of.name === "RSA-OAEP") return [index === 0 ? of.name : of.name + HASHES[index].slice(3)];
+  if (of.use === "enc") return undefined;
   return of.by === "curve" ? [["ES256", "ES384", "ES512"][index]] : ["EdDSA", "Ed25519"];
 };
 
@@ -173,17 +186,32 @@ function importKey(format, data, algorithm, extractable, bits) {
   if (jwk && of.kty) checkJwk(data, of, index, extractable, bits);
   const key = keyOf(c.importKey(of.name, index, format, data), of, index, extractable, bits);
   const { length } = key.algorithm;
-  if (jwk && data.alg !== undefined && !jwaOf(of, index, length).includes(data.alg)) fail("DataError", "the JWK's alg does not fit the key");
+  if (jwk && data.alg !== undefined && jwaOf(of, index, length)?.includes(data.alg) === false) fail("DataError", "the JWK's alg does not fit the key");
   if (of.name === "HMAC" && algorithm.length !== undefined && integer(algorithm.length, 0xffffffff, "length") !== length)
     fail("DataError", `the key has ${length} bits`);
   return key;
 }
 
+export function exportKey(format, key) {
+  const { material, type, of, index, bits, extractable } = inside.parts(key);
+  if (!of.ops.includes("exportKey") || (format === "raw" && of.kty === "RSA")) fail("NotSupportedError", `keys of ${of.name} have no format ${format}`);
+  if (of.kty === "oct" && (format === "spki" || format === "pkcs8")) fail("NotSupportedError", `keys of ${of.name} have no format ${format}`);
+  if (!extractable) fail("InvalidAccessError", "the key is not extractable");
+  const data = c.exportKey(material, format);
+  if (data === null) fail("InvalidAccessError", `a ${type} key has no format ${format}`);
+  if (format !== "jwk") return data;
+  if (of.by === "curve") data.crv = CURVES[index];
+  if (of.kty === "OKP") data.crv = of.name;
+  if (of.kty === "RSA" || of.kty === "oct") [data.alg] = jwaOf(of, index, c.describe(material)[1]);
+  return Object.assign(data, { key_ops: listed(bits), ext: extractable });
+}
+
 function lengthOf(of, index, params) {
-  if (of.name === "AES-GCM") {
+  if (of.aes) {
     const length = integer(required(params, "length"), 0xffff, "length");
     return [128, 192, 256].includes(length) ? length : fail("OperationError", "an AES key must have 128, 192 or 256 bits");
   }
+  if (of.kty === undefined) return null;
   if (of.name !== "HMAC") fail("NotSupportedError", `keys of ${of.name} have no length`);
   if (params.length === undefined) return index < 2 ? 512 : 1024;
   const length = integer(params.length, 0xffffffff, "length");
@@ -194,19 +222,54 @@ function rsaLength(params) {
   const length = integer(required(params, "modulusLength"), 0xffffffff, "modulusLength");
   const exponent = required(params, "publicExponent");
   if (!(exponent instanceof Uint8Array)) throw new TypeError("publicExponent is expected as a Uint8Array");
-  if (exponent.reduce((sum, byte) => sum * 256 + byte, 0) !== 65537) fail("NotSupportedError", "the public exponent of a new key must be 65537");
+  const number = exponent.reduce((sum, byte) => sum * 256 + byte, 0);
+  if (number < 3 || number % 2 === 0) fail("OperationError", "the public exponent is invalid: use 65537");
+  if (number !== 65537) fail("NotSupportedError", "the public exponent of a new key must be 65537");
   return length;
 }
 
-function aesGcm(params) {
-  const { iv = required(params, "iv"), additionalData = new Uint8Array(), tagLength = 128 } = params;
-  if (![32, 64, 96, 104, 112, 120, 128].includes(tagLength)) fail("OperationError", "invalid tagLength for AES-GCM");
-  if (tagLength !== 128) fail("NotSupportedError", "tagLength must be 128");
-  return [iv, additionalData];
+// The arguments of the native `encrypt` and `decrypt` after the text.
+function cipherParameters(name, params) {
+  if (name === "AES-CBC") return [required(params, "iv"), NONE, 0];
+  if (name === "AES-CTR") return [required(params, "counter"), NONE, integer(required(params, "length"), 0xff, "length")];
+  if (name === "RSA-OAEP") return [NONE, params.label ?? NONE, 0];
+  if (name === "AES-KW") return [NONE, NONE, 0];
+  const { iv = required(params, "iv"), additionalData = NONE, tagLength = 128 } = params;
+  return [iv, additionalData, integer(tagLength, 0xff, "tagLength")];
+}
+
+// Checks the algorithm and the key, and returns the function that encrypts or decrypts a text.
+function cipher(algorithm, key, usage) {
+  const { name } = entry(algorithm, USAGES[Math.log2(usage)]);
+  const [iv, extra, bits] = cipherParameters(name, algorithm);
+  const material = inside.material(key, name, usage);
+  const run = usage & (ENCRYPT | WRAP) ? c.encrypt : c.decrypt;
+  return (text) => run(material, text, iv, extra, bits);
+}
+
+function parseJwk(bytes) {
+  let jwk;
+  try { jwk = JSON.parse(new TextDecoder().decode(bytes)); } catch {}
+  return typeof jwk?.kty === "string" ? jwk : fail("DataError", "the unwrapped data is not a JSON Web Key");
+}
+
+function agree(of, params, key, length, usage) {
+  const peer = inside.parts(required(params, "public"));
+  const material = inside.material(key, of.name, usage);
+  if (peer.type !== "public" || peer.of !== of) fail("InvalidAccessError", `public must be a public key of ${of.name}`);
+  if (peer.index !== inside.parts(key).index) fail("InvalidAccessError", "the keys are not of the same curve");
+  const shared = c.agree(material, peer.material);
+  if (length === null) return shared;
+  const bits = length >>> 0;
+  if (bits > shared.byteLength * 8) fail("OperationError", `the shared secret has only ${shared.byteLength * 8} bits`);
+  const bytes = new Uint8Array(shared.slice(0, Math.ceil(bits / 8)));
+  if (bits % 8) bytes[bytes.length - 1] &= 0xff00 >> bits % 8;
+  return bytes.buffer;
 }
 
 function derive(algorithm, key, length, usage) {
   const of = entry(algorithm, "deriveBits");
+  if (of.pair) return agree(of, algorithm, key, length, usage);
   const hash = hashIndex(required(algorithm, "hash"));
   const salt = required(algorithm, "salt");
   const last = of.name === "HKDF" ? required(algorithm, "info") : integer(required(algorithm, "iterations"), 0xffffffff, "iterations");
@@ -236,15 +299,11 @@ class SubtleCrypto {
   }
 
   async encrypt(algorithm, key, data) {
-    const { name } = entry(algorithm, "encrypt");
-    const [iv, aad] = aesGcm(algorithm);
-    return c.seal(inside.material(key, name, ENCRYPT), iv, aad, data);
+    return cipher(algorithm, key, ENCRYPT)(data);
   }
 
   async decrypt(algorithm, key, data) {
-    const { name } = entry(algorithm, "decrypt");
-    const [iv, aad] = aesGcm(algorithm);
-    return c.open(inside.material(key, name, DECRYPT), iv, aad, data);
+    return cipher(algorithm, key, DECRYPT)(data);
   }
 
   async importKey(format, keyData, algorithm, extractable, keyUsages) {
@@ -252,18 +311,7 @@ class SubtleCrypto {
   }
 
   async exportKey(format, key) {
-    formatOf(format);
-    const { material, type, of, index, bits, extractable } = inside.parts(key);
-    if (!of.ops.includes("exportKey") || (format === "raw" && of.kty === "RSA")) fail("NotSupportedError", `keys of ${of.name} have no format ${format}`);
-    if (of.kty === "oct" && (format === "spki" || format === "pkcs8")) fail("NotSupportedError", `keys of ${of.name} have no format ${format}`);
-    if (!extractable) fail("InvalidAccessError", "the key is not extractable");
-    const data = c.exportKey(material, format);
-    if (data === null) fail("InvalidAccessError", `a ${type} key has no format ${format}`);
-    if (format !== "jwk") return data;
-    if (of.by === "curve") data.crv = CURVES[index];
-    if (of.kty === "OKP") data.crv = of.name;
-    if (of.jwa || of.kty === "oct") [data.alg] = jwaOf(of, index, key.algorithm.length);
-    return Object.assign(data, { key_ops: listed(bits), ext: extractable });
+    return exportKey(formatOf(format), key);
   }
 
   async generateKey(algorithm, extractable, keyUsages) {
@@ -288,8 +336,30 @@ class SubtleCrypto {
     return importKey("raw", derive(algorithm, baseKey, length, DERIVE_KEY), derivedKeyType, Boolean(extractable), bits);
   }
 
-  async wrapKey() { fail("NotSupportedError", "wrapKey is not supported: use exportKey and encrypt"); }
-  async unwrapKey() { fail("NotSupportedError", "unwrapKey is not supported: use decrypt and importKey"); }
+  async wrapKey(format, key, wrappingKey, wrapAlgorithm) {
+    formatOf(format);
+    const encrypt = cipher(wrapAlgorithm, wrappingKey, WRAP);
+    const data = exportKey(format, key);
+    if (format !== "jwk") return encrypt(data);
+    // The JSON is ASCII. AES-KW needs a multiple of 8 bytes, and the standard allows spaces for that.
+    const json = JSON.stringify(data);
+    const padded = inside.parts(wrappingKey).of.name === "AES-KW" ? json.padEnd(Math.ceil(json.length / 8) * 8) : json;
+    return encrypt(new TextEncoder().encode(padded));
+  }
+
+  async unwrapKey(format, wrappedKey, unwrappingKey, unwrapAlgorithm, unwrappedKeyAlgorithm, extractable, keyUsages) {
+    formatOf(format);
+    const bits = mask(keyUsages);
+    entry(unwrappedKeyAlgorithm, "importKey");
+    const data = cipher(unwrapAlgorithm, unwrappingKey, UNWRAP)(wrappedKey);
+    return importKey(format, format === "jwk" ? parseJwk(data) : data, unwrappedKeyAlgorithm, Boolean(extractable), bits);
+  }
+
+  // An extension of Cloudflare Workers.
+  timingSafeEqual(a, b) {
+    if (a?.byteLength !== b?.byteLength) throw new TypeError("the inputs must be buffers of the same length");
+    return c.timingSafeEqual(a, b);
+  }
 }
 
 const typeOf = Object.getOwnPropertyDescriptor(Object.getPrototypeOf(Uint8Array.prototype), Symbol.toStringTag).get;

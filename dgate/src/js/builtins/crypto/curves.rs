@@ -1,8 +1,10 @@
-//! Keys for ECDSA on NIST curves (FIPS 186-5) and for Ed25519 (RFC 8032).
+//! Keys for ECDSA and ECDH on NIST curves (FIPS 186-5) and for Ed25519 (RFC 8032).
 
 use super::algorithm::{Curve, Fail, Hash};
 use super::der;
 use super::jwk::Jwk;
+use super::secret::Secret;
+use aws_lc_rs::agreement::{self, UnparsedPublicKey};
 use aws_lc_rs::digest::{self, Digest};
 use aws_lc_rs::encoding::{
     AsBigEndian, AsDer, Curve25519SeedBin, EcPrivateKeyBin, PublicKeyX509Der,
@@ -12,7 +14,7 @@ use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, ParsedPu
 const BAD: Fail = Fail::Data("not a key of this curve");
 const FAILED: Fail = Fail::Operation("signing failed");
 
-/// A public ECDSA key.
+/// A public key for ECDSA or ECDH.
 pub(super) struct EcPublic {
     curve: Curve,
     key: ParsedPublicKey,
@@ -20,7 +22,7 @@ pub(super) struct EcPublic {
     point: Box<[u8]>,
 }
 
-/// A private ECDSA key.
+/// A private key for ECDSA or ECDH.
 pub(super) struct EcPrivate {
     curve: Curve,
     pair: EcdsaKeyPair,
@@ -100,6 +102,18 @@ impl EcPrivate {
         let pair = pair.map_err(|_| Fail::Operation("key generation failed"))?;
         let public = EcPublic::from_raw(curve, pair.public_key().as_ref())?;
         Ok((public, Self { curve, pair }))
+    }
+
+    /// The shared secret of ECDH.
+    pub(super) fn agree(&self, peer: &EcPublic) -> Result<Secret, Fail> {
+        let algorithm = self.curve.agreement();
+        let d: EcPrivateKeyBin<'_> = self.pair.private_key().as_be_bytes().map_err(|_| BAD)?;
+        let key = agreement::PrivateKey::from_private_key(algorithm, d.as_ref());
+        let peer = UnparsedPublicKey::new(algorithm, &peer.point[..]);
+        let fail = Fail::Operation("the keys are not of the same curve");
+        agreement::agree(&key.map_err(|_| BAD)?, peer, fail, |shared| {
+            Ok(Secret::new(shared.to_vec()))
+        })
     }
 
     /// Returns r and s, each with the size of a coordinate (IEEE P1363).

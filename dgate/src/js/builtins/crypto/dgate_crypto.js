@@ -1,6 +1,6 @@
-import native from "dgate:native";
+import { natives } from "dgate:idl";
 
-const { createHash, createHmac, randomBytes, randomUUID, timingSafeEqual, randomBelow } = native.crypto;
+const { createHash, createHmac, randomBytes, randomUUID, timingSafeEqual, randomBelow } = natives("dgate/crypto");
 
 function randomInt(min, max) {
   if (max === undefined) [min, max] = [0, min];

@@ -1,9 +1,11 @@
-//! The hash objects of `dgate/crypto`: `createHash` and `createHmac` as in `node:crypto`.
+//! The hash objects of `dgate/crypto` and `node:crypto`: `createHash` and `createHmac`.
 
 use super::algorithm::Hash;
 use super::text::{self, Encoding};
-use crate::js::engine::raw;
+use super::{charge, in_time};
+use crate::js::engine::raw::{self, Charge};
 use aws_lc_rs::{digest, hmac};
+use md5::{Digest, Md5};
 use rquickjs::class::Trace;
 use rquickjs::function::{Opt, This};
 use rquickjs::{Class, Ctx, Exception, IntoJs, JsLifetime, Result, Value};
@@ -14,21 +16,84 @@ use rquickjs::{Class, Ctx, Exception, IntoJs, JsLifetime, Result, Value};
 pub(crate) struct Hasher {
     #[qjs(skip_trace)]
     state: Option<State>,
+    #[qjs(skip_trace)]
+    _charge: Option<Charge>,
 }
 
 #[derive(Clone)]
 enum State {
     Plain(digest::Context),
     Keyed(Box<hmac::Context>),
+    /// MD5, which aws-lc-rs does not offer. An HMAC also has an outer hash.
+    Md5(Box<(Md5, Option<Md5>)>),
+}
+
+impl State {
+    /// A hash of `node:crypto`, which has more than `dgate/crypto`.
+    fn of_node(name: &str, key: Option<&[u8]>) -> Option<Self> {
+        let hash = Hash::from_name(name);
+        let (plain, keyed) = match name {
+            "md5" => return Some(Self::md5(key)),
+            "sha224" => (&digest::SHA224, Some(hmac::HMAC_SHA224)),
+            "sha512-256" => (&digest::SHA512_256, None),
+            "sha3-256" => (&digest::SHA3_256, None),
+            "sha3-384" => (&digest::SHA3_384, None),
+            "sha3-512" => (&digest::SHA3_512, None),
+            _ => (hash?.digest(), Some(hash?.hmac())),
+        };
+        Some(match key {
+            Some(key) => Self::keyed(keyed?, key),
+            None => Self::Plain(digest::Context::new(plain)),
+        })
+    }
+
+    fn keyed(algorithm: hmac::Algorithm, key: &[u8]) -> Self {
+        let key = hmac::Key::new(algorithm, key);
+        Self::Keyed(Box::new(hmac::Context::with_key(&key)))
+    }
+
+    /// With a key, the HMAC of RFC 2104.
+    fn md5(key: Option<&[u8]>) -> Self {
+        let Some(key) = key else {
+            return Self::Md5(Box::new((Md5::new(), None)));
+        };
+        let mut block = [0u8; 64];
+        match block.get_mut(..key.len()) {
+            Some(start) => start.copy_from_slice(key),
+            None => block[..16].copy_from_slice(&Md5::digest(key)),
+        }
+        let padded = |pad: u8| Md5::new_with_prefix(block.map(|byte| byte ^ pad));
+        Self::Md5(Box::new((padded(0x36), Some(padded(0x5c)))))
+    }
 }
 
 impl Hasher {
+    fn create(ctx: Ctx<'_>, state: State) -> Result<Class<'_, Self>> {
+        let hasher = Self {
+            state: Some(state),
+            _charge: charge(&ctx, 0)?,
+        };
+        Class::instance(ctx, hasher)
+    }
+
+    /// Starts a hash of `node:crypto`, or an HMAC if there is a key. `None` if the hash is unknown.
+    pub(super) fn of_node<'js>(
+        ctx: Ctx<'js>,
+        name: Value<'js>,
+        key: Opt<Value<'js>>,
+    ) -> Result<Option<Class<'js, Self>>> {
+        let name = text::string(&ctx, &name)?;
+        let key = key.0.map(|key| input(&ctx, &key, None)).transpose()?;
+        let state = State::of_node(&name, key.as_deref());
+        state.map(|state| Self::create(ctx, state)).transpose()
+    }
+
     /// # Errors
     /// The hash is unknown.
     pub(super) fn plain<'js>(ctx: Ctx<'js>, name: Value<'js>) -> Result<Class<'js, Self>> {
         let hash = hash(&ctx, &name)?;
         let state = State::Plain(digest::Context::new(hash.digest()));
-        Class::instance(ctx, Self { state: Some(state) })
+        Self::create(ctx, state)
     }
 
     /// # Errors
@@ -40,9 +105,8 @@ impl Hasher {
     ) -> Result<Class<'js, Self>> {
         let hash = hash(&ctx, &name)?;
         let key = input(&ctx, &key, None)?;
-        let key = hmac::Key::new(hash.hmac(), &key);
-        let state = State::Keyed(Box::new(hmac::Context::with_key(&key)));
-        Class::instance(ctx, Self { state: Some(state) })
+        let state = State::keyed(hash.hmac(), &key);
+        Self::create(ctx, state)
     }
 }
 
@@ -61,6 +125,7 @@ impl Hasher {
         match hasher.state.as_mut().ok_or_else(|| over(&ctx))? {
             State::Plain(context) => context.update(&data),
             State::Keyed(context) => context.update(&data),
+            State::Md5(hashes) => hashes.0.update(&data),
         }
         drop(hasher);
         Ok(this.0)
@@ -76,13 +141,21 @@ impl Hasher {
         match self.state.take().ok_or_else(|| over(&ctx))? {
             State::Plain(context) => output(&ctx, context.finish().as_ref(), encoding),
             State::Keyed(context) => output(&ctx, context.sign().as_ref(), encoding),
+            State::Md5(hashes) => {
+                let (inner, outer) = *hashes;
+                let mut digest = inner.finalize();
+                if let Some(outer) = outer {
+                    digest = outer.chain_update(digest).finalize();
+                }
+                output(&ctx, &digest, encoding)
+            }
         }
     }
 
     /// A copy of the hash in its present state.
     pub(crate) fn copy<'js>(&self, ctx: Ctx<'js>) -> Result<Class<'js, Self>> {
         let state = self.state.clone().ok_or_else(|| over(&ctx))?;
-        Class::instance(ctx, Self { state: Some(state) })
+        Self::create(ctx, state)
     }
 }
 
@@ -111,6 +184,7 @@ fn encoding<'js>(ctx: &Ctx<'js>, name: Option<&Value<'js>>) -> Result<Option<Enc
 }
 
 fn input<'js>(ctx: &Ctx<'js>, data: &Value<'js>, encoding: Option<&Value<'js>>) -> Result<Vec<u8>> {
+    in_time(ctx)?;
     if data.is_string() {
         let encoding = self::encoding(ctx, encoding)?.unwrap_or(Encoding::Utf8);
         let bytes = encoding.decode(text::string(ctx, data)?);

@@ -1,10 +1,12 @@
 //! Keys of `crypto.subtle`: import, export and generation. This module does not depend on JavaScript.
 
+use super::aes::{Aes, Mode, Parameters};
 use super::algorithm::{Curve, Fail, Hash};
 use super::curves::{EcPrivate, EcPublic, EdPrivate, EdPublic};
 use super::jwk::Jwk;
 use super::rsa::{self, Padding};
-use super::secret::{Aes, Hmac, Secret};
+use super::secret::{Hmac, Secret};
+use super::x25519;
 
 /// Maximum size of an encoded key pair in bytes. RSA with 8192 bits needs 4700.
 const MAX_PAIR: usize = 16 * 1024;
@@ -23,17 +25,20 @@ pub(super) enum CryptoKey {
     EcPrivate(EcPrivate),
     EdPublic(EdPublic),
     EdPrivate(EdPrivate),
+    XPublic(x25519::Public),
+    XPrivate(x25519::Private),
 }
 
 /// An algorithm with the parameters that belong to its keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Algorithm {
     Hmac(Hash),
-    Aes,
+    Aes(Mode),
     Base,
     Rsa(rsa::Use),
     Ec(Curve),
     Ed,
+    X,
 }
 
 impl Algorithm {
@@ -43,12 +48,18 @@ impl Algorithm {
         let rsa = |padding| hash().map(|hash| Self::Rsa(rsa::Use { padding, hash }));
         Ok(match name {
             "HMAC" => Self::Hmac(hash()?),
-            "AES-GCM" => Self::Aes,
+            "AES-CBC" => Self::Aes(Mode::Cbc),
+            "AES-CTR" => Self::Aes(Mode::Ctr),
+            "AES-ECB" => Self::Aes(Mode::Ecb),
+            "AES-GCM" => Self::Aes(Mode::Gcm),
+            "AES-KW" => Self::Aes(Mode::Kw),
             "HKDF" | "PBKDF2" => Self::Base,
             "RSASSA-PKCS1-v1_5" => rsa(Padding::Pkcs1)?,
             "RSA-PSS" => rsa(Padding::Pss)?,
-            "ECDSA" => Self::Ec(Curve::from_index(parameter)?),
+            "RSA-OAEP" => rsa(Padding::Oaep)?,
+            "ECDSA" | "ECDH" => Self::Ec(Curve::from_index(parameter)?),
             "Ed25519" => Self::Ed,
+            "X25519" => Self::X,
             _ => return Err(Fail::NotSupported("unknown algorithm")),
         })
     }
@@ -66,10 +77,10 @@ const FORMAT: Fail = Fail::NotSupported("keys of this algorithm do not have this
 
 impl CryptoKey {
     pub(super) fn import(algorithm: Algorithm, data: Data) -> Result<Self, Fail> {
-        if let Algorithm::Hmac(_) | Algorithm::Aes | Algorithm::Base = algorithm {
+        if let Algorithm::Hmac(_) | Algorithm::Aes(_) | Algorithm::Base = algorithm {
             let bytes = match (data, algorithm) {
                 (Data::Raw(bytes), _) => bytes,
-                (Data::Jwk(jwk), Algorithm::Hmac(_) | Algorithm::Aes) => jwk.bytes("k")?,
+                (Data::Jwk(jwk), Algorithm::Hmac(_) | Algorithm::Aes(_)) => jwk.bytes("k")?,
                 _ => return Err(FORMAT),
             };
             if bytes.len() > MAX_SECRET {
@@ -88,7 +99,7 @@ impl CryptoKey {
     fn from_secret(algorithm: Algorithm, secret: Secret) -> Result<Self, Fail> {
         Ok(match algorithm {
             Algorithm::Hmac(hash) => Self::Hmac(Box::new(Hmac::new(hash, secret)?)),
-            Algorithm::Aes => Self::Aes(Aes::new(secret)?),
+            Algorithm::Aes(mode) => Self::Aes(Aes::new(mode, secret)?),
             _ => Self::Base(secret),
         })
     }
@@ -132,6 +143,17 @@ impl CryptoKey {
             (Algorithm::Ed, Data::Jwk(jwk)) => {
                 Self::EdPublic(EdPublic::from_raw(&jwk.bytes("x")?)?)
             }
+            (Algorithm::X, Data::Raw(bytes)) => Self::XPublic(x25519::Public::from_raw(bytes)?),
+            (Algorithm::X, Data::Spki(bytes)) => Self::XPublic(x25519::Public::from_spki(bytes)?),
+            (Algorithm::X, Data::Pkcs8(bytes)) => {
+                Self::XPrivate(x25519::Private::from_pkcs8(bytes)?)
+            }
+            (Algorithm::X, Data::Jwk(jwk)) if jwk.has("d") => {
+                Self::XPrivate(x25519::Private::from_jwk(jwk)?)
+            }
+            (Algorithm::X, Data::Jwk(jwk)) => {
+                Self::XPublic(x25519::Public::from_raw(&jwk.bytes("x")?)?)
+            }
             _ => return Err(FORMAT),
         })
     }
@@ -140,10 +162,10 @@ impl CryptoKey {
     pub(super) fn generate(algorithm: Algorithm, bits: u32) -> Result<(Self, Option<Self>), Fail> {
         let bytes = bits as usize / 8;
         Ok(match algorithm {
-            Algorithm::Hmac(_) | Algorithm::Aes if bytes <= MAX_SECRET => {
+            Algorithm::Hmac(_) | Algorithm::Aes(_) if bytes <= MAX_SECRET => {
                 (Self::from_secret(algorithm, Secret::random(bytes)?)?, None)
             }
-            Algorithm::Hmac(_) | Algorithm::Aes => {
+            Algorithm::Hmac(_) | Algorithm::Aes(_) => {
                 return Err(Fail::Operation("the key is longer than 1 MiB"));
             }
             Algorithm::Base => {
@@ -163,6 +185,10 @@ impl CryptoKey {
                 let (public, private) = EdPrivate::generate()?;
                 (Self::EdPublic(public), Some(Self::EdPrivate(private)))
             }
+            Algorithm::X => {
+                let (public, private) = x25519::Private::generate()?;
+                (Self::XPublic(public), Some(Self::XPrivate(private)))
+            }
         })
     }
 
@@ -179,6 +205,9 @@ impl CryptoKey {
             (Self::RsaPrivate(key), "pkcs8") => key.pkcs8()?,
             (Self::EcPrivate(key), "pkcs8") => key.pkcs8()?,
             (Self::EdPrivate(key), "pkcs8") => key.pkcs8()?,
+            (Self::XPublic(key), "raw") => key.raw(),
+            (Self::XPublic(key), "spki") => key.spki(),
+            (Self::XPrivate(key), "pkcs8") => key.pkcs8(),
             _ => return Ok(None),
         }))
     }
@@ -194,6 +223,8 @@ impl CryptoKey {
             Self::EcPrivate(key) => key.jwk(),
             Self::EdPublic(key) => Ok(key.jwk()),
             Self::EdPrivate(key) => key.jwk(),
+            Self::XPublic(key) => Ok(key.jwk()),
+            Self::XPrivate(key) => Ok(key.jwk()),
         }
     }
 
@@ -201,22 +232,23 @@ impl CryptoKey {
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Hmac(_) | Self::Aes(_) | Self::Base(_) => "secret",
-            Self::RsaPublic(_) | Self::EcPublic(_) | Self::EdPublic(_) => "public",
-            Self::RsaPrivate(_) | Self::EcPrivate(_) | Self::EdPrivate(_) => "private",
+            Self::RsaPublic(_) | Self::EcPublic(_) | Self::EdPublic(_) | Self::XPublic(_) => {
+                "public"
+            }
+            Self::RsaPrivate(_) | Self::EcPrivate(_) | Self::EdPrivate(_) | Self::XPrivate(_) => {
+                "private"
+            }
         }
     }
 
     /// The length of the secret or of the RSA modulus in bits. 0 for other keys.
     pub(super) fn bits(&self) -> usize {
-        let modulus = |n: &[u8]| {
-            n.first()
-                .map_or(0, |top| n.len() * 8 - top.leading_zeros() as usize)
-        };
         match self {
             Self::Hmac(key) => key.secret.bits(),
             Self::Aes(key) => key.secret.bits(),
-            Self::RsaPublic(key) => modulus(key.numbers().0),
-            Self::RsaPrivate(key) => modulus(key.numbers().0),
+            Self::Base(secret) => secret.bits(),
+            Self::RsaPublic(key) => rsa::bits(key.numbers().0),
+            Self::RsaPrivate(key) => rsa::bits(key.numbers().0),
             _ => 0,
         }
     }
@@ -227,6 +259,31 @@ impl CryptoKey {
             Self::RsaPublic(key) => key.numbers().1,
             Self::RsaPrivate(key) => key.numbers().1,
             _ => &[],
+        }
+    }
+
+    pub(super) fn encrypt(&self, with: Parameters<'_>, text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        match self {
+            Self::Aes(key) => key.encrypt(with, text),
+            Self::RsaPublic(key) => key.encrypt(with.extra, &text),
+            _ => Err(Fail::Operation("this key cannot encrypt")),
+        }
+    }
+
+    pub(super) fn decrypt(&self, with: Parameters<'_>, text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        match self {
+            Self::Aes(key) => key.decrypt(with, text),
+            Self::RsaPrivate(key) => key.decrypt(with.extra, &text),
+            _ => Err(Fail::Operation("this key cannot decrypt")),
+        }
+    }
+
+    /// The secret that this private key shares with the owner of a public key.
+    pub(super) fn agree(&self, peer: &Self) -> Result<Secret, Fail> {
+        match (self, peer) {
+            (Self::EcPrivate(key), Self::EcPublic(peer)) => key.agree(peer),
+            (Self::XPrivate(key), Self::XPublic(peer)) => key.agree(peer),
+            _ => Err(Fail::Operation("these keys have no shared secret")),
         }
     }
 

@@ -1,33 +1,41 @@
-//! Cryptography for modules on aws-lc-rs: the native half of `crypto` (`crypto.js`, the module `dgate:webcrypto`)
-//! and of the module `dgate/crypto` (`dgate_crypto.js`).
+//! Cryptography for modules on aws-lc-rs: the native half of `crypto` (`crypto.js`, the module `dgate:webcrypto`),
+//! of `dgate/crypto` (`dgate_crypto.js`) and of `node:crypto` (`node.ts` and the other TypeScript files).
 //!
 //! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
 //! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
 //!
 //! Operations run synchronously in the engine. Most of them take microseconds. The others have a limit: RSA keys have
 //! at most 4096 bits (creating one takes seconds of the invocation's CPU time), and PBKDF2 has at most 600 000
-//! iterations.
+//! iterations. None starts after the CPU time of the invocation is over.
 
+mod aes;
 mod algorithm;
 #[cfg(test)]
 pub(crate) mod cases;
+mod cipher;
 mod curves;
 mod der;
 mod hasher;
 mod jwk;
 mod key;
+mod modes;
 mod rsa;
 mod secret;
 #[cfg(test)]
 mod tests;
 mod text;
+mod x25519;
 
+use self::aes::Parameters;
 use self::algorithm::{Fail, Hash};
 use self::hasher::Hasher;
 use self::jwk::Jwk;
 use self::key::{Algorithm, CryptoKey, Data};
-use crate::js::engine::raw;
+use super::builtin::Builtin;
+use crate::js::engine::json::late;
+use crate::js::engine::raw::{self, Charge};
 use crate::js::engine::text::Text;
+use crate::js::engine::vm::vm;
 use aws_lc_rs::{constant_time, digest};
 use rquickjs::class::Trace;
 use rquickjs::{
@@ -35,8 +43,24 @@ use rquickjs::{
     Result, TypedArray, Value,
 };
 
+#[rustfmt::skip]
+pub(super) const PARTS: &[Builtin] = &[
+    module!("dgate:webcrypto", "crypto/crypto.js").optional().natives(&[install_basic, install_subtle]).hints(&["crypto", "Crypto"]),
+    module!("dgate/crypto", "crypto/dgate_crypto.js").optional().natives(&[install_basic]).public(),
+    part!("crypto/node").node("crypto"),
+    part!("crypto/native").natives(&[install_basic, install_subtle, install_node]),
+    part!("crypto/cipher"),
+    part!("crypto/hash"),
+    part!("crypto/keys"),
+    part!("crypto/pem"),
+    part!("crypto/sign"),
+];
+
 /// Maximum number of bytes per call of `randomBytes`.
 const MAX_RANDOM: usize = 16 * 64 * 1024;
+
+/// The memory that a key, a hash or a cipher holds outside the engine, without its secret. An estimate in bytes.
+const OBJECT: usize = 1024;
 
 /// A key for `crypto.js`, which never exposes it to modules.
 #[derive(Trace, JsLifetime)]
@@ -44,6 +68,8 @@ const MAX_RANDOM: usize = 16 * 64 * 1024;
 pub(crate) struct Material {
     #[qjs(skip_trace)]
     key: CryptoKey,
+    #[qjs(skip_trace)]
+    _charge: Option<Charge>,
 }
 
 /// The bytes of a buffer or view, copied out of the engine.
@@ -51,30 +77,35 @@ struct Bytes(Vec<u8>);
 
 impl<'js> FromJs<'js> for Bytes {
     fn from_js(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Self> {
+        in_time(ctx)?;
         raw::copy_bytes(&value).map(Self).ok_or_else(|| {
             Exception::throw_type(ctx, "an ArrayBuffer or a view of one is expected")
         })
     }
 }
 
-/// Installs the functions for `crypto.js` and `dgate_crypto.js` in `native.crypto`.
-///
-/// # Errors
-/// The engine is out of memory.
-pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    let crypto = Object::new(ctx.clone())?;
-    macro_rules! set {
-        ($($name:literal: $function:expr,)*) => {
-            $(crypto.set($name, Function::new(ctx.clone(), $function)?.with_name($name)?)?;)*
-        };
-    }
-    set! {
+macro_rules! set {
+    ($ctx:ident, $native:ident; $($name:literal: $function:expr,)*) => {
+        $($native.set($name, Function::new($ctx.clone(), $function)?.with_name($name)?)?;)*
+    };
+}
+
+/// Installs the functions that need no key object.
+fn install_basic<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    set! { ctx, native;
         "createHash": Hasher::plain,
         "createHmac": Hasher::keyed,
         "randomBytes": random_bytes,
         "randomUUID": random_uuid,
         "randomBelow": random_below,
         "timingSafeEqual": timing_safe_equal,
+    }
+    Ok(())
+}
+
+/// Installs the operations of `crypto.subtle`.
+fn install_subtle<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    set! { ctx, native;
         "digest": hash,
         "importKey": import_key,
         "exportKey": export_key,
@@ -82,12 +113,39 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
         "describe": describe,
         "sign": sign,
         "verify": verify,
-        "seal": seal,
-        "open": open,
+        "encrypt": encrypt,
+        "decrypt": decrypt,
+        "agree": agree,
         "hkdf": hkdf,
         "pbkdf2": pbkdf2,
     }
-    native.set("crypto", crypto)
+    Ok(())
+}
+
+/// Installs the functions that only `node:crypto` has.
+fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    set! { ctx, native;
+        "startHash": Hasher::of_node,
+        "startCipher": cipher::start,
+        "authenticate": cipher::authenticate,
+        "updateCipher": cipher::update,
+        "finishCipher": cipher::finish,
+    }
+    Ok(())
+}
+
+/// Throws if the CPU time is over. The engine checks only after thousands of calls, and one operation can take seconds.
+fn in_time(ctx: &Ctx<'_>) -> Result<()> {
+    match vm(ctx).is_ok_and(|vm| vm.clock.over()) {
+        true => Err(late(ctx)),
+        false => Ok(()),
+    }
+}
+
+/// Counts an object with a secret of this size towards the memory limit. `None` in an engine without limits.
+fn charge(ctx: &Ctx<'_>, size: usize) -> Result<Option<Charge>> {
+    let vm = vm(ctx).ok();
+    vm.map(|vm| vm.charge(ctx, OBJECT + size)).transpose()
 }
 
 fn random(ctx: &Ctx<'_>, bytes: &mut [u8]) -> Result<()> {
@@ -102,6 +160,7 @@ fn random_bytes<'js>(ctx: Ctx<'js>, count: Value<'js>) -> Result<TypedArray<'js,
         let message = format!("a number of bytes between 0 and {MAX_RANDOM} is expected");
         return Err(Exception::throw_range(&ctx, &message));
     }
+    in_time(&ctx)?;
     let mut bytes = vec![0; count as usize];
     random(&ctx, &mut bytes)?;
     raw::bytes_array(&ctx, &bytes)
@@ -156,6 +215,7 @@ fn import_key<'js>(
     Text(format): Text,
     data: Value<'js>,
 ) -> Result<Class<'js, Material>> {
+    in_time(&ctx)?;
     let data = if format == "jwk" {
         Data::Jwk(read_jwk(&ctx, data)?)
     } else {
@@ -199,6 +259,7 @@ fn generate_key<'js>(
     parameter: u32,
     bits: u32,
 ) -> Result<Vec<Class<'js, Material>>> {
+    in_time(&ctx)?;
     let made = Algorithm::new(&algorithm, parameter)
         .and_then(|algorithm| CryptoKey::generate(algorithm, bits));
     let (first, second) = made.map_err(|fail| fail.throw(&ctx))?;
@@ -239,32 +300,50 @@ fn verify<'js>(
     verified.map_err(|fail| fail.throw(&ctx))
 }
 
-fn seal<'js>(
+/// See [`Parameters`] for `iv`, `extra` and `bits`.
+fn encrypt<'js>(
     ctx: Ctx<'js>,
     key: Class<'js, Material>,
-    iv: Bytes,
-    aad: Bytes,
     text: Bytes,
+    Bytes(iv): Bytes,
+    Bytes(extra): Bytes,
+    bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let sealed = match &key.try_borrow()?.key {
-        CryptoKey::Aes(key) => key.seal(&iv.0, &aad.0, text.0),
-        _ => Err(Fail::Operation("this key cannot encrypt")),
+    let with = Parameters {
+        iv: &iv,
+        extra: &extra,
+        bits,
     };
-    raw::buffer(&ctx, &sealed.map_err(|fail| fail.throw(&ctx))?)
+    let text = key.try_borrow()?.key.encrypt(with, text.0);
+    raw::buffer(&ctx, &text.map_err(|fail| fail.throw(&ctx))?)
 }
 
-fn open<'js>(
+/// See [`Parameters`] for `iv`, `extra` and `bits`.
+fn decrypt<'js>(
     ctx: Ctx<'js>,
     key: Class<'js, Material>,
-    iv: Bytes,
-    aad: Bytes,
     text: Bytes,
+    Bytes(iv): Bytes,
+    Bytes(extra): Bytes,
+    bits: u32,
 ) -> Result<ArrayBuffer<'js>> {
-    let opened = match &key.try_borrow()?.key {
-        CryptoKey::Aes(key) => key.open(&iv.0, &aad.0, text.0),
-        _ => Err(Fail::Operation("this key cannot decrypt")),
+    let with = Parameters {
+        iv: &iv,
+        extra: &extra,
+        bits,
     };
-    raw::buffer(&ctx, &opened.map_err(|fail| fail.throw(&ctx))?)
+    let text = key.try_borrow()?.key.decrypt(with, text.0);
+    raw::buffer(&ctx, &text.map_err(|fail| fail.throw(&ctx))?)
+}
+
+fn agree<'js>(
+    ctx: Ctx<'js>,
+    key: Class<'js, Material>,
+    peer: Class<'js, Material>,
+) -> Result<ArrayBuffer<'js>> {
+    in_time(&ctx)?;
+    let shared = key.try_borrow()?.key.agree(&peer.try_borrow()?.key);
+    raw::buffer(&ctx, shared.map_err(|fail| fail.throw(&ctx))?.bytes())
 }
 
 fn hkdf<'js>(
@@ -303,7 +382,8 @@ fn base(key: &CryptoKey) -> std::result::Result<&secret::Secret, Fail> {
 }
 
 fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, Material>> {
-    Class::instance(ctx.clone(), Material { key })
+    let _charge = charge(ctx, key.bits() / 8)?;
+    Class::instance(ctx.clone(), Material { key, _charge })
 }
 
 fn read_jwk<'js>(ctx: &Ctx<'js>, data: Value<'js>) -> Result<Jwk> {

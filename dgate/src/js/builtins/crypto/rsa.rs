@@ -1,11 +1,15 @@
-//! Keys for RSASSA-PKCS1-v1_5 and RSA-PSS (RFC 8017) with 2048 to 8192 bits.
+//! Keys for RSASSA-PKCS1-v1_5, RSA-PSS and RSA-OAEP (RFC 8017) with 2048 to 8192 bits.
 
+use super::aes::{CHANGED, FAILED};
 use super::algorithm::{Fail, Hash};
 use super::der::{self, Reader};
 use super::jwk::Jwk;
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::rsa::{KeyPairComponents, KeySize};
+use aws_lc_rs::rsa::{
+    self, KeyPairComponents, KeySize, OaepAlgorithm, OaepPrivateDecryptingKey,
+    OaepPublicEncryptingKey, PrivateDecryptingKey, PublicEncryptingKey,
+};
 use aws_lc_rs::signature::{
     self, KeyPair, ParsedPublicKey, RsaKeyPair, RsaParameters, RsaPssSaltLength,
     RsaPublicKeyComponents, RsaSignatureEncoding,
@@ -20,6 +24,7 @@ const BAD: Fail = Fail::Data("not an RSA key of 2048 to 8192 bits");
 pub(super) enum Padding {
     Pkcs1,
     Pss,
+    Oaep,
 }
 
 /// The use of a key, fixed at its import.
@@ -27,6 +32,47 @@ pub(super) enum Padding {
 pub(super) struct Use {
     pub(super) padding: Padding,
     pub(super) hash: Hash,
+}
+
+impl Use {
+    /// The usual salt of RSA-PSS, which is as long as the hash.
+    fn usual_salt(self) -> Salt {
+        Salt::Bytes(self.hash.len() as u32)
+    }
+
+    /// The salt of this length for a key with the modulus `n`.
+    fn salt(self, len: u32, n: &[u8]) -> Salt {
+        let encoded = bits(n).saturating_sub(1).div_ceil(8);
+        match encoded.checked_sub(self.hash.len() + 2) == Some(len as usize) {
+            true => Salt::Longest,
+            false => Salt::Bytes(len),
+        }
+    }
+
+    /// Checks that private keys support this use.
+    fn check(self) -> Result<(), Fail> {
+        match self.padding {
+            Padding::Oaep => Ok(()),
+            _ => signing(self, self.usual_salt()).map(|_| ()),
+        }
+    }
+
+    fn oaep(self) -> &'static OaepAlgorithm {
+        match self.hash {
+            Hash::Sha1 => &rsa::OAEP_SHA1_MGF1SHA1,
+            Hash::Sha256 => &rsa::OAEP_SHA256_MGF1SHA256,
+            Hash::Sha384 => &rsa::OAEP_SHA384_MGF1SHA384,
+            Hash::Sha512 => &rsa::OAEP_SHA512_MGF1SHA512,
+        }
+    }
+}
+
+/// The length of the salt of RSA-PSS.
+#[derive(Clone, Copy)]
+enum Salt {
+    Bytes(u32),
+    /// As much as the key has room for, which is the default of `node:crypto`.
+    Longest,
 }
 
 pub(super) struct Public {
@@ -39,6 +85,8 @@ pub(super) struct Public {
 pub(super) struct Private {
     usage: Use,
     pair: RsaKeyPair,
+    /// The same key, if it is for RSA-OAEP.
+    oaep: Option<OaepPrivateDecryptingKey>,
 }
 
 impl Public {
@@ -47,7 +95,7 @@ impl Public {
         if n.len() > MAX_NUMBER || n.len() * 8 < 2048 + n[0].leading_zeros() as usize {
             return Err(BAD);
         }
-        let parameters = verifying(usage, usage.hash.len() as u32)?;
+        let parameters = verifying(usage, usage.usual_salt())?;
         let key = ParsedPublicKey::new(parameters, der).map_err(|_| BAD)?;
         Ok(Self {
             usage,
@@ -64,7 +112,7 @@ impl Public {
 
     pub(super) fn from_jwk(usage: Use, jwk: &Jwk) -> Result<Self, Fail> {
         let (n, e) = (number(jwk, "n")?, number(jwk, "e")?);
-        let parameters = verifying(usage, usage.hash.len() as u32)?;
+        let parameters = verifying(usage, usage.usual_salt())?;
         // Encoded to DER, because the DER parser validates the key.
         let key = RsaPublicKeyComponents { n, e }.to_parsed_public_key(parameters);
         let key: PublicKeyX509Der = key.map_err(|_| BAD)?.as_der().map_err(|_| BAD)?;
@@ -87,8 +135,23 @@ impl Public {
         if self.usage.padding == Padding::Pkcs1 || salt as usize == self.usage.hash.len() {
             return Ok(self.key.verify_sig(data, signature).is_ok());
         }
+        let salt = self.usage.salt(salt, &self.n);
         let key = ParsedPublicKey::new(verifying(self.usage, salt)?, self.key.as_ref());
         Ok(key.map_err(|_| BAD)?.verify_sig(data, signature).is_ok())
+    }
+
+    /// Encrypts with RSA-OAEP.
+    pub(super) fn encrypt(&self, label: &[u8], text: &[u8]) -> Result<Vec<u8>, Fail> {
+        let key = PublicEncryptingKey::from_der(&self.spki()?).map_err(|_| FAILED)?;
+        let key = OaepPublicEncryptingKey::new(key).map_err(|_| FAILED)?;
+        if text.len() > key.max_plaintext_size(self.usage.oaep()) {
+            return Err(Fail::Operation(
+                "the data is too long for the RSA key: encrypt it with AES, and wrap that key",
+            ));
+        }
+        let mut out = vec![0; key.ciphertext_size()];
+        let done = key.encrypt(self.usage.oaep(), text, &mut out, Some(label));
+        Ok(done.map_err(|_| FAILED)?.to_vec())
     }
 
     pub(super) fn spki(&self) -> Result<Vec<u8>, Fail> {
@@ -102,15 +165,28 @@ impl Public {
 }
 
 impl Private {
+    fn new(usage: Use, pair: RsaKeyPair) -> Result<Self, Fail> {
+        let mut key = Self {
+            usage,
+            pair,
+            oaep: None,
+        };
+        if usage.padding == Padding::Oaep {
+            let oaep = PrivateDecryptingKey::from_pkcs8(&key.pkcs8()?).map_err(|_| BAD)?;
+            key.oaep = Some(OaepPrivateDecryptingKey::new(oaep).map_err(|_| BAD)?);
+        }
+        Ok(key)
+    }
+
     pub(super) fn from_pkcs8(usage: Use, bytes: &[u8]) -> Result<Self, Fail> {
-        signing(usage, usage.hash.len() as u32)?;
+        usage.check()?;
         der::pkcs8(bytes, der::RSA).ok_or(BAD)?;
         let pair = RsaKeyPair::from_pkcs8(bytes).map_err(|_| BAD)?;
-        Ok(Self { usage, pair })
+        Self::new(usage, pair)
     }
 
     pub(super) fn from_jwk(usage: Use, jwk: &Jwk) -> Result<Self, Fail> {
-        signing(usage, usage.hash.len() as u32)?;
+        usage.check()?;
         if jwk.has("oth") {
             return Err(Fail::NotSupported(
                 "RSA keys with more than two primes are not supported",
@@ -128,15 +204,12 @@ impl Private {
             dQ: number(jwk, "dq")?,
             qInv: number(jwk, "qi")?,
         });
-        Ok(Self {
-            usage,
-            pair: pair.map_err(|_| BAD)?,
-        })
+        Self::new(usage, pair.map_err(|_| BAD)?)
     }
 
     /// Generates a key pair with the exponent 65537.
     pub(super) fn generate(usage: Use, bits: u32) -> Result<(Public, Self), Fail> {
-        signing(usage, usage.hash.len() as u32)?;
+        usage.check()?;
         let size = match bits {
             2048 => KeySize::Rsa2048,
             3072 => KeySize::Rsa3072,
@@ -149,7 +222,7 @@ impl Private {
         };
         let pair =
             RsaKeyPair::generate(size).map_err(|_| Fail::Operation("key generation failed"))?;
-        Ok((Public::of(usage, &pair)?, Self { usage, pair }))
+        Ok((Public::of(usage, &pair)?, Self::new(usage, pair)?))
     }
 
     /// The modulus and the exponent.
@@ -158,13 +231,21 @@ impl Private {
     }
 
     pub(super) fn sign(&self, data: &[u8], salt: u32) -> Result<Vec<u8>, Fail> {
-        let encoding = signing(self.usage, salt)?;
+        let encoding = signing(self.usage, self.usage.salt(salt, self.numbers().0))?;
         let mut out = vec![0; self.pair.public_modulus_len()];
         let signed = self
             .pair
             .sign(encoding, &SystemRandom::new(), data, &mut out);
         signed.map_err(|_| Fail::Operation("signing failed"))?;
         Ok(out)
+    }
+
+    /// Decrypts with RSA-OAEP. All failures have the same error, which must not reveal anything about the text.
+    pub(super) fn decrypt(&self, label: &[u8], text: &[u8]) -> Result<Vec<u8>, Fail> {
+        let key = self.oaep.as_ref().ok_or(CHANGED)?;
+        let mut out = vec![0; key.min_output_size()];
+        let done = key.decrypt(self.usage.oaep(), text, &mut out, Some(label));
+        Ok(done.map_err(|_| CHANGED)?.to_vec())
     }
 
     pub(super) fn pkcs8(&self) -> Result<Vec<u8>, Fail> {
@@ -176,6 +257,12 @@ impl Private {
         let der: Pkcs8V1Der<'_> = self.pair.as_der().map_err(|_| BAD)?;
         components(der.as_ref()).ok_or(BAD)
     }
+}
+
+/// The number of bits of a number without leading zeros.
+pub(super) fn bits(n: &[u8]) -> usize {
+    n.first()
+        .map_or(0, |top| n.len() * 8 - top.leading_zeros() as usize)
 }
 
 /// The numbers of an `RSAPublicKey` (RFC 8017, A.1.1).
@@ -208,41 +295,48 @@ fn number(jwk: &Jwk, name: &'static str) -> Result<Vec<u8>, Fail> {
     Ok(number.to_vec())
 }
 
-/// The supported salt lengths: 0 and the lengths of the hashes. Usually, it is the length of the hash in use.
+/// The supported salt lengths: 0, the lengths of the hashes, and the longest. Usually, it is the length of the hash in use.
 macro_rules! salted {
     ($base:ident, $salt:expr) => {
         match $salt {
-            0 => {
+            Salt::Bytes(0) => {
                 Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Custom(0)) })
             }
-            20 => {
+            Salt::Bytes(20) => {
                 Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Custom(20)) })
             }
-            32 => {
+            Salt::Bytes(32) => {
                 Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Custom(32)) })
             }
-            48 => {
+            Salt::Bytes(48) => {
                 Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Custom(48)) })
             }
-            64 => {
+            Salt::Bytes(64) => {
                 Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Custom(64)) })
             }
-            _ => None,
+            Salt::Longest => {
+                Some(&const { signature::$base.with_pss_salt_length(RsaPssSaltLength::Max) })
+            }
+            Salt::Bytes(_) => None,
         }
     };
 }
 
-const SALT: Fail = Fail::NotSupported("saltLength must be 0, 20, 32, 48 or 64");
+const SALT: Fail =
+    Fail::NotSupported("saltLength must be 0, 20, 32, 48, 64 or the longest that fits the key");
 const SHA1: Fail = Fail::NotSupported(
     "SHA-1 is not supported for RSA signatures, except to verify RSASSA-PKCS1-v1_5",
 );
 
-fn verifying(usage: Use, salt: u32) -> Result<&'static RsaParameters, Fail> {
+fn verifying(usage: Use, salt: Salt) -> Result<&'static RsaParameters, Fail> {
     match (usage.padding, usage.hash) {
         (Padding::Pkcs1, Hash::Sha1) => {
             Ok(&signature::RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY)
         }
-        (Padding::Pkcs1, Hash::Sha256) => Ok(&signature::RSA_PKCS1_2048_8192_SHA256),
+        // Keys of RSA-OAEP need parameters only to be parsed.
+        (Padding::Pkcs1, Hash::Sha256) | (Padding::Oaep, _) => {
+            Ok(&signature::RSA_PKCS1_2048_8192_SHA256)
+        }
         (Padding::Pkcs1, Hash::Sha384) => Ok(&signature::RSA_PKCS1_2048_8192_SHA384),
         (Padding::Pkcs1, Hash::Sha512) => Ok(&signature::RSA_PKCS1_2048_8192_SHA512),
         (Padding::Pss, Hash::Sha1) => Err(SHA1),
@@ -252,8 +346,9 @@ fn verifying(usage: Use, salt: u32) -> Result<&'static RsaParameters, Fail> {
     }
 }
 
-fn signing(usage: Use, salt: u32) -> Result<&'static RsaSignatureEncoding, Fail> {
+fn signing(usage: Use, salt: Salt) -> Result<&'static RsaSignatureEncoding, Fail> {
     match (usage.padding, usage.hash) {
+        (Padding::Oaep, _) => Err(Fail::Operation("this key cannot sign")),
         (_, Hash::Sha1) => Err(SHA1),
         (Padding::Pkcs1, Hash::Sha256) => Ok(&signature::RSA_PKCS1_SHA256),
         (Padding::Pkcs1, Hash::Sha384) => Ok(&signature::RSA_PKCS1_SHA384),

@@ -1,7 +1,6 @@
-//! Secret keys: HMAC, AES-GCM, and the input for HKDF and PBKDF2.
+//! Secret keys: HMAC, and the input for HKDF and PBKDF2.
 
 use super::algorithm::{Fail, Hash};
-use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac, pbkdf2};
 use std::num::NonZeroU32;
 
@@ -62,54 +61,6 @@ impl Hmac {
     pub(super) fn verify(&self, signature: &[u8], data: &[u8]) -> bool {
         hmac::verify(&self.prepared, data, signature).is_ok()
     }
-}
-
-/// An AES-GCM key for tags of 128 bits.
-pub(super) struct Aes {
-    prepared: LessSafeKey,
-    pub(super) secret: Secret,
-}
-
-impl Aes {
-    pub(super) fn new(secret: Secret) -> Result<Self, Fail> {
-        let algorithm = match secret.bits() {
-            128 => &AES_128_GCM,
-            192 => &AES_192_GCM,
-            256 => &AES_256_GCM,
-            _ => return Err(Fail::Data("an AES key must have 128, 192 or 256 bits")),
-        };
-        let prepared = UnboundKey::new(algorithm, secret.bytes());
-        let prepared = prepared.map_err(|_| Fail::Data("not an AES key"))?;
-        Ok(Self {
-            prepared: LessSafeKey::new(prepared),
-            secret,
-        })
-    }
-
-    /// Returns the encrypted text, followed by the tag.
-    pub(super) fn seal(&self, iv: &[u8], aad: &[u8], mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
-        let sealed = self
-            .prepared
-            .seal_in_place_append_tag(nonce(iv)?, Aad::from(aad), &mut text);
-        sealed.map_err(|_| Fail::Operation("encryption failed"))?;
-        Ok(text)
-    }
-
-    pub(super) fn open(&self, iv: &[u8], aad: &[u8], mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
-        let opened = self
-            .prepared
-            .open_in_place(nonce(iv)?, Aad::from(aad), &mut text);
-        let len = opened
-            .map_err(|_| Fail::Operation("decryption failed"))?
-            .len();
-        text.truncate(len);
-        Ok(text)
-    }
-}
-
-fn nonce(iv: &[u8]) -> Result<Nonce, Fail> {
-    let nonce = Nonce::try_assume_unique_for_key(iv);
-    nonce.map_err(|_| Fail::NotSupported("the iv for AES-GCM must have 12 bytes"))
 }
 
 /// HKDF (RFC 5869).

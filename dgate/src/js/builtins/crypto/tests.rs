@@ -1,13 +1,33 @@
 //! Runs the cases of `cases.rs` in an otherwise empty engine, and passes random bytes to every function.
 
+use super::aes::Mode;
 use super::algorithm::{Curve, Fail, Hash};
 use super::cases::{CASES, PRELUDE, vectors};
 use super::jwk::Jwk;
 use super::key::{Algorithm, CryptoKey, Data};
 use super::rsa::{Padding, Use};
-use crate::js::builtins::MODULES;
 use rquickjs::loader::{BuiltinLoader, BuiltinResolver};
 use rquickjs::{CatchResultExt, Context, Ctx, Function, Module, Object, Promise, Runtime};
+
+/// The modules under test, and as much of `dgate:idl` as they need.
+const MODULES: [(&str, &str); 3] = [
+    ("dgate:webcrypto", include_str!("crypto.js")),
+    ("dgate/crypto", include_str!("dgate_crypto.js")),
+    (
+        "dgate:idl",
+        "export const natives = () => __native;
+        export const tag = (type) => Object.defineProperty(type.prototype, Symbol.toStringTag, { value: type.name });",
+    ),
+];
+
+/// All native functions.
+fn natives<'js>(ctx: &Ctx<'js>) -> Object<'js> {
+    let native = Object::new(ctx.clone()).unwrap();
+    super::install_basic(ctx, &native).unwrap();
+    super::install_subtle(ctx, &native).unwrap();
+    super::install_node(ctx, &native).unwrap();
+    native
+}
 
 /// Runs the source of a module that imports `dgate/crypto` as `c`, and returns the value that it stores in
 /// `globalThis.out`.
@@ -15,14 +35,13 @@ fn run(source: &str) -> String {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
     let (mut resolver, mut loader) = (BuiltinResolver::default(), BuiltinLoader::default());
-    for module in MODULES {
-        resolver.add_module(module.name);
-        loader.add_module(module.name, module.source);
+    for (name, source) in MODULES {
+        resolver.add_module(name);
+        loader.add_module(name, source);
     }
     runtime.set_loader(resolver, loader);
     context.with(|ctx| {
-        let native = Object::new(ctx.clone()).unwrap();
-        super::install(&ctx, &native).unwrap();
+        let native = natives(&ctx);
         ctx.globals().set("__native", native).unwrap();
         let source = format!(
             "import * as web from 'dgate:webcrypto';\nObject.assign(globalThis, web);\nimport * as c from 'dgate/crypto';\n{PRELUDE}{}{source}",
@@ -75,11 +94,13 @@ fn cases() {
 #[test]
 fn rejects_random_and_modified_keys() {
     let usages = Hash::ALL.into_iter().flat_map(|hash| {
-        [Padding::Pkcs1, Padding::Pss].map(|padding| Algorithm::Rsa(Use { padding, hash }))
+        [Padding::Pkcs1, Padding::Pss, Padding::Oaep]
+            .map(|padding| Algorithm::Rsa(Use { padding, hash }))
     });
     let algorithms: Vec<Algorithm> = [
         Algorithm::Hmac(Hash::Sha256),
-        Algorithm::Aes,
+        Algorithm::Aes(Mode::Gcm),
+        Algorithm::X,
         Algorithm::Base,
         Algorithm::Ed,
     ]
@@ -159,16 +180,15 @@ fn native_functions_accept_any_arguments() {
     let runtime = Runtime::new().unwrap();
     let context = Context::full(&runtime).unwrap();
     context.with(|ctx| {
-        let native = Object::new(ctx.clone()).unwrap();
-        super::install(&ctx, &native).unwrap();
+        let native = natives(&ctx);
         let fuzz: Function<'_> = ctx.eval(r#"(native) => {
             let seed = 1;
             const next = (n) => (seed = (seed * 48271) % 2147483647) % n;
-            const f = native.crypto;
-            const keys = [f.importKey("HMAC", 1, "raw", new Uint8Array(3)), f.importKey("AES-GCM", 0, "raw", new Uint8Array(16)), f.importKey("HKDF", 0, "raw", new Uint8Array(3)), ...f.generateKey("ECDSA", 0, 0), ...f.generateKey("Ed25519", 0, 0)];
+            const f = native;
+            const keys = [f.importKey("HMAC", 1, "raw", new Uint8Array(3)), f.importKey("AES-GCM", 0, "raw", new Uint8Array(16)), f.importKey("HKDF", 0, "raw", new Uint8Array(3)), ...f.generateKey("ECDSA", 0, 0), ...f.generateKey("Ed25519", 0, 0), ...f.generateKey("X25519", 0, 0), ...["AES-CBC", "AES-CTR", "AES-ECB", "AES-KW"].flatMap((name) => f.generateKey(name, 0, 192))];
             const values = [undefined, null, true, 0, 1, 2, -1, 1.5, NaN, Infinity, 1e300, 12, 64, 2 ** 31, 2 ** 53, "", "raw", "jwk", "spki", "pkcs8", "\ud800", "SHA-256", "sha256", "HMAC", "AES-GCM", "ECDSA", "Ed25519", "RSA-PSS", "HKDF", 10n, Symbol(), {}, [], () => 1, { kty: "oct", k: "AQ" }, { k: 1 }, { get d() { throw new Error("no"); } }, new Proxy({}, { get() { return "AQAB"; } }),
                 new Uint8Array(), new Uint8Array(12), new Uint8Array(16), new Uint8Array(64), new ArrayBuffer(32), new DataView(new ArrayBuffer(8), 3), new Float64Array(2), new SharedArrayBuffer(8), { buffer: new ArrayBuffer(4), byteOffset: 2, byteLength: 9 }, { buffer: new ArrayBuffer(4), byteOffset: -1, byteLength: 2 ** 60 },
-                ...keys, f.createHash("sha1"), f.createHmac("sha1", "k")];
+                ...keys, f.startCipher(keys[1], false, new Uint8Array(1)), "md5", f.createHash("sha1"), f.createHmac("sha1", "k")];
             let fine = 0;
             for (let i = 0; i < 60000; i++) {
                 const names = Object.keys(f), name = names[next(names.length)];

@@ -1,4 +1,4 @@
-import { isPlatformObject, need } from "dgate:idl";
+import { isPlatformObject, load, need } from "dgate:idl";
 
 const { getPrototypeOf, keys, hasOwn } = Object;
 const objectProto = Object.prototype;
@@ -124,6 +124,8 @@ function clone(value, memory) {
       case Symbol:
         refuse("a Symbol object");
     }
+    const blobs = ["Blob", "File"].includes(value[Symbol.toStringTag]) ? load("dgate:web/blob") : undefined;
+    if (blobs?.isBlob(value)) copy = blobs.copyOf(value);
     if (copy !== undefined) {
       memory.set(value, copy);
       return copy;
@@ -152,5 +154,3 @@ export function structuredClone(value, options = undefined) {
   }
   return copy;
 }
-
-Object.defineProperty(globalThis, "structuredClone", { value: structuredClone, writable: true, enumerable: true, configurable: true });

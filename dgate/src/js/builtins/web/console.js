@@ -329,7 +329,7 @@ function bounded(map, label, value) {
 function elapsed(label, args) {
   const begun = timers.get(label);
   if (begun === undefined) return write("warn", `No such label '${label}' for console.time()`);
-  write("info", `${label}: ${(performance.now() - begun).toFixed(3)}ms${args.length > 0 ? ` ${format(...args)}` : ""}`);
+  write("info", `${label}: ${(native.now() - begun).toFixed(3)}ms${args.length > 0 ? ` ${format(...args)}` : ""}`);
 }
 
 function table(rows, columns) {
@@ -377,7 +377,7 @@ export const console = {
     write("info", `${name}: ${counts.get(name)}`);
   },
   countReset: (name) => void counts.delete(label(name)),
-  time: (name) => bounded(timers, label(name), performance.now()),
+  time: (name) => bounded(timers, label(name), native.now()),
   timeLog: (name, ...args) => elapsed(label(name), args),
   timeEnd(name) {
     elapsed(label(name), []);

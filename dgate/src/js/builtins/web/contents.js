@@ -1,7 +1,7 @@
 // Built-in objects keep their state in private fields or in Rust. This module reads it for `console` and `toEqual`.
 // Reading has no effect: it starts no stream, and consumes no body.
 import { AbortSignal, CustomEvent, Event } from "dgate:events";
-import { isPlatformPrototype } from "dgate:idl";
+import { isPlatformPrototype, load } from "dgate:idl";
 import native from "dgate:native";
 import { URL, URLSearchParams } from "dgate:url";
 
@@ -31,6 +31,14 @@ const readers = new Map([
   })],
 ]);
 
+// The classes of optional modules, by name, so that this module does not load them.
+const blob = (names) => (object) => ({ fields: pick(object, names), body: () => load("dgate:web/blob").bytesIn(object) });
+const optional = new Map([
+  ["Blob", blob(["size", "type"])],
+  ["File", blob(["name", "size", "type", "lastModified"])],
+  ["FormData", list],
+]);
+
 // The values of the getters of a class. Some throw, such as `desiredSize` of a released writer.
 function getters(object, prototype) {
   const fields = [];
@@ -48,7 +56,7 @@ function getters(object, prototype) {
 export function contents(object) {
   for (let at = getPrototypeOf(object); at !== null; at = getPrototypeOf(at)) {
     if (readers.has(at)) return readers.get(at)(object);
-    if (isPlatformPrototype(at)) return { fields: getters(object, at), unique: true };
+    if (isPlatformPrototype(at)) return optional.get(at[Symbol.toStringTag])?.(object) ?? { fields: getters(object, at), unique: true };
   }
   return undefined;
 }

@@ -27,6 +27,7 @@ export class TextDecoder {
   #ignoreBOM;
   #stream = null;
 
+  /** @param {unknown} [label] @param {unknown} [options] */
   constructor(label = "utf-8", options = undefined) {
     label = `${label}`;
     const { fatal, ignoreBOM } = dictionary(options, "TextDecoder options");
@@ -44,6 +45,7 @@ export class TextDecoder {
   get ignoreBOM() {
     return this.#ignoreBOM;
   }
+  /** @param {unknown} [input] @param {unknown} [options] */
   decode(input = undefined, options = undefined) {
     const encoding = this.#encoding, bytes = input === undefined ? new Uint8Array() : bytesOf(input, "the input of decode");
     const more = Boolean(dictionary(options, "decode options").stream);

@@ -13,7 +13,7 @@ export class Event {
     this.#s = {
       type: `${type}`, bubbles: Boolean(bubbles), cancelable: Boolean(cancelable), composed: Boolean(composed),
       target: null, current: null, phase: 0, stop: false, stopNow: false, canceled: false,
-      passive: false, dispatching: false, trusted: false, time: performance.now(),
+      passive: false, dispatching: false, trusted: false, time: native.now(),
     };
   }
   static {
@@ -187,6 +187,7 @@ export class AbortSignal extends EventTarget {
   #aborted = false;
   #reason = undefined;
   #steps = null;
+  /** @type {Iterable<AbortSignal> | null} */
   #sources = null;
   #dependents = null;
   #kept = null;

@@ -34,16 +34,18 @@ export function define(...classes) {
 
 const loaded = { __proto__: null };
 export const load = (module) => (loaded[module] ??= native.load(module));
+export const natives = (module) => native.natives(module);
 
 // Defines globals whose module is loaded on first access, because most slots do not need them.
 export function later(module, names, enumerable) {
   for (const name of names) {
-    defineProperty(globalThis, name, {
-      get: () => load(module)[name],
-      set: (value) => void defineProperty(globalThis, name, { value, writable: true, enumerable, configurable: true }),
-      enumerable,
-      configurable: true,
-    });
+    // One function is the getter and the setter, to save memory.
+    const access = (...given) => {
+      const value = given.length > 0 ? given[0] : load(module)[name];
+      Reflect.defineProperty(globalThis, name, { value, writable: true, enumerable, configurable: true });
+      return value;
+    };
+    defineProperty(globalThis, name, { get: access, set: access, enumerable, configurable: true });
   }
 }
 

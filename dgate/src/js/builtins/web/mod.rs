@@ -2,15 +2,36 @@
 //!
 //! Importing `dgate:web` defines the globals. The modules expect these functions: `native.load(name)` loads a module
 //! and returns its exports, `native.log(level, text)` writes to the log, `native.mapStack(text)` is optional and maps
-//! positions in errors, and `native.timeout(ms)` returns a promise. `native.prototypes` and `native.peekBody` are
-//! optional, for the classes of the bridge.
+//! positions in errors, `native.now()` is the clock of `performance`, and `native.timeout(ms)` returns a promise.
+//! `native.prototypes` and `native.peekBody` are optional, for the classes of the bridge.
 
+mod deflate;
 mod encoding;
+mod multipart;
+mod pattern;
 #[cfg(test)]
 mod tests;
 mod url;
 
+use super::builtin::Builtin;
 use rquickjs::{Array, Ctx, Function, Object, Result, Value, promise::PromiseState};
+
+/// The optional modules.
+#[rustfmt::skip]
+pub(super) const PARTS: &[Builtin] = &[
+    module!("dgate:pipe", "web/pipe.js").optional().hints(&["pipeTo", "pipeThrough", ".tee(", ".clone("]),
+    part!("web/blob").globals(&["Blob", "File"]),
+    part!("web/body").natives(&[multipart::install]).hints(&["blob(", "formData("]),
+    part!("web/bytes").globals(&["ReadableStreamBYOBReader", "ReadableStreamBYOBRequest"])
+        .hints(&["byob", "autoAllocateChunkSize"]),
+    part!("web/compression").natives(&[deflate::install]).globals(&["CompressionStream", "DecompressionStream"]),
+    part!("web/form").globals(&["FormData"]),
+    part!("web/identity").globals(&["FixedLengthStream", "IdentityTransformStream"]),
+    part!("web/mime"),
+    part!("web/pattern").natives(&[pattern::install]).globals(&["URLPattern"]),
+    part!("web/performance").globals(&["Performance", "performance"]),
+    part!("web/text").globals(&["TextDecoderStream", "TextEncoderStream"]),
+];
 
 /// Installs the native functions for URLs, encodings and the console on `native`.
 pub(crate) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {

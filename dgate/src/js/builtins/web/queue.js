@@ -35,7 +35,7 @@ export class Deferred {
 // Calls a callback of the user and returns its result as a promise.
 export function attempt(callback, self, args) {
   try {
-    return Promise.resolve(callback.apply(self, args));
+    return Promise.resolve(Reflect.apply(callback, self, args));
   } catch (error) {
     return Promise.reject(error);
   }
@@ -49,9 +49,9 @@ export function method(object, name, what) {
 
 export function strategyOf(strategy, mark) {
   const { highWaterMark = mark, size } = dictionary(strategy, "the queuing strategy");
-  const number = Number(highWaterMark);
-  if (Number.isNaN(number) || number < 0) throw new RangeError("highWaterMark is not a number of zero or more");
+  const number = highWaterMark === undefined ? undefined : Number(highWaterMark);
   if (size !== undefined && typeof size !== "function") throw new TypeError("size of the queuing strategy is not a function");
+  if (Number.isNaN(number) || number < 0) throw new RangeError("highWaterMark is not a number of zero or more");
   return { mark: number, size };
 }
 

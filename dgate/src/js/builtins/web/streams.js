@@ -1,12 +1,18 @@
-import { copyOf, define, dictionary, enforceRange, isObject, need, tag } from "dgate:idl";
-import { isSignal, onAbort } from "dgate:events";
+// `ReadableStream`. What few modules use is loaded later: pipes and `tee` from `pipe.js`, and reads into a buffer of the
+// reader from `bytes.ts`.
+import { define, dictionary, enforceRange, isObject, load, need, tag } from "dgate:idl";
 import { Deferred, Queue, attempt, handled, method, strategyOf } from "dgate:queue";
-import * as writable from "dgate:writable";
 
 const ILLEGAL = {};
 const noop = () => {};
 
-let makeController, stateOf, makeReader, makeByobReader;
+const pipes = () => load("dgate:pipe"), buffers = () => load("dgate:web/bytes");
+
+let makeController, makeReader;
+export let stateOf;
+
+// Calls a function of `bytes.ts` if reads into buffers wait.
+const withPulls = (s, name) => (s.pulls?.length > 0 ? buffers()[name](s, s.pulls) : null);
 
 // The state of a stream. `source` is {pull, cancel}, which both return promises; `bytes` marks a byte stream.
 function create(self, source, size, mark, bytes = false) {
@@ -31,7 +37,7 @@ export const desiredSize = (s) => (s.state === "errored" ? null : s.state === "c
 
 export const wanted = (s) => open(s) && s.started && (s.reader?.requests.length > 0 || desiredSize(s) > 0);
 
-function pullIfNeeded(s) {
+export function pullIfNeeded(s) {
   if (!wanted(s)) return;
   if (s.pulling) {
     s.pullAgain = true;
@@ -56,12 +62,13 @@ export function enqueue(s, chunk) {
     if (!ArrayBuffer.isView(chunk)) throw new TypeError("a chunk of a byte stream is not a view of an ArrayBuffer");
     if (chunk.byteLength === 0) throw new TypeError("a chunk of a byte stream is empty");
     const { byteOffset, byteLength } = chunk;
-    chunk = new Uint8Array(chunk.buffer.transfer(), byteOffset, byteLength);
+    chunk = new Uint8Array(chunk.buffer.transferToFixedLength(), byteOffset, byteLength);
   }
   push(s, chunk);
 }
 
-function push(s, chunk) {
+export function push(s, chunk) {
+  if (s.pulls?.length > 0) return buffers().push(s, s.pulls, chunk);
   const request = s.reader?.requests.shift();
   if (request !== undefined) request.chunk(chunk);
   else {
@@ -79,7 +86,15 @@ function push(s, chunk) {
 export function finish(s) {
   if (!open(s)) throw new TypeError("the stream is closed or closing");
   s.closing = true;
-  if (s.queue.items.length === 0) close(s);
+  if (s.queue.items.length > 0) return;
+  withPulls(s, "beforeClose");
+  close(s);
+}
+
+// Follows a read from the queue.
+export function drained(s) {
+  if (s.closing && s.queue.items.length === 0) close(s);
+  else pullIfNeeded(s);
 }
 
 function close(s) {
@@ -88,6 +103,8 @@ function close(s) {
   const { reader } = s;
   if (reader === null) return;
   reader.closed.resolve();
+  // The reads of a BYOB reader wait until the source gives their buffers back.
+  if (reader.byob && s.pulls?.length > 0) return;
   const { requests } = reader;
   reader.requests = [];
   for (const request of requests) request.close();
@@ -98,6 +115,7 @@ export function fail(s, error) {
   s.state = "errored";
   s.error = error;
   s.queue.clear();
+  withPulls(s, "clear");
   s.source = null;
   const { reader } = s;
   if (reader === null) return;
@@ -113,6 +131,7 @@ export function cancel(s, reason) {
   if (s.state === "errored") return Promise.reject(s.error);
   const { source } = s;
   s.queue.clear();
+  withPulls(s, "clear");
   close(s);
   return source.cancel(reason).then(noop);
 }
@@ -132,6 +151,7 @@ export function release(reader) {
   const error = new TypeError("the reader was released"), { requests } = reader;
   reader.closed = reader.closed.rejected(error);
   reader.requests = [];
+  withPulls(reader.s, "release");
   reader.s.reader = null;
   reader.s = null;
   for (const request of requests) request.error(error);
@@ -145,193 +165,13 @@ export function read(reader, request) {
   else if (s.state === "errored") request.error(s.error);
   else if (queue.items.length > 0) {
     const chunk = queue.shift();
-    if (s.closing && queue.items.length === 0) close(s);
-    else pullIfNeeded(s);
+    drained(s);
     request.chunk(chunk);
   } else {
+    if (s.allocate !== undefined) buffers().allocate(s, s.allocate);
     reader.requests.push(request);
     pullIfNeeded(s);
   }
-}
-
-function readInto(reader, view, min) {
-  const { s } = reader, { queue } = s, { promise, resolve, reject } = Promise.withResolvers();
-  const constructor = view.constructor, unit = view.BYTES_PER_ELEMENT ?? 1;
-  const { byteOffset, byteLength } = view, buffer = view.buffer.transfer(), target = new Uint8Array(buffer, byteOffset, byteLength);
-  let filled = 0;
-  const take = (chunk) => {
-    const count = Math.min(chunk.length, byteLength - filled);
-    target.set(chunk.subarray(0, count), filled);
-    filled += count;
-    return chunk.subarray(count);
-  };
-  const put = (chunk) => {
-    queue.items.unshift(chunk);
-    queue.sizes.unshift(chunk.length);
-    queue.total += chunk.length;
-  };
-  const done = (end) => {
-    const whole = filled - (filled % unit);
-    if (whole < filled) put(target.slice(whole, filled));
-    resolve({ value: new constructor(buffer, byteOffset, whole / unit), done: end });
-  };
-  s.disturbed = true;
-  if (s.state === "errored") {
-    reject(s.error);
-    return promise;
-  }
-  while (queue.items.length > 0 && filled < byteLength) {
-    const rest = take(queue.shift());
-    if (rest.length > 0) put(rest);
-  }
-  if (s.state === "closed") done(true);
-  else if (filled >= min * unit) {
-    if (s.closing && queue.items.length === 0) close(s);
-    else pullIfNeeded(s);
-    done(false);
-  } else if (s.closing) {
-    close(s);
-    done(filled < unit);
-  } else {
-    const request = {
-      chunk(chunk) {
-        const rest = take(chunk);
-        if (rest.length > 0) put(rest);
-        if (filled >= min * unit) done(false);
-        else reader.requests.unshift(request);
-      },
-      close: () => done(true),
-      error: reject,
-    };
-    reader.requests.push(request);
-    pullIfNeeded(s);
-  }
-  return promise;
-}
-
-function tee(s) {
-  const reader = acquire(s), branches = [], canceled = [false, false], reasons = [], done = new Deferred();
-  let reading = false, again = false;
-  const pull = () => {
-    if (reading) {
-      again = true;
-      return Promise.resolve();
-    }
-    reading = true;
-    read(reader, {
-      chunk(chunk) {
-        // In a microtask, so that an error of the stream arrives before the data that was read with it.
-        queueMicrotask(() => {
-          again = false;
-          const second = s.bytes && !canceled[0] && !canceled[1] ? copyOf(chunk) : chunk;
-          if (!canceled[0]) push(branches[0], chunk);
-          if (!canceled[1]) push(branches[1], second);
-          reading = false;
-          if (again) pull();
-        });
-      },
-      close() {
-        reading = false;
-        for (const i of [0, 1]) if (!canceled[i]) finish(branches[i]);
-        if (!canceled[0] || !canceled[1]) done.resolve();
-      },
-      error() {
-        reading = false;
-      },
-    });
-    return Promise.resolve();
-  };
-  for (const i of [0, 1]) {
-    const stop = (reason) => {
-      canceled[i] = true;
-      reasons[i] = reason;
-      if (canceled[1 - i]) done.resolve(cancel(s, reasons));
-      return done.promise;
-    };
-    branches.push(newReadable({ pull, cancel: stop }, undefined, s.bytes ? 0 : 1, s.bytes));
-  }
-  for (const branch of branches) begin(branch, Promise.resolve());
-  reader.closed.promise.then(undefined, (error) => {
-    for (const branch of branches) fail(branch, error);
-    if (!canceled[0] || !canceled[1]) done.resolve();
-  });
-  return branches.map((branch) => branch.self);
-}
-
-function pipe(s, w, { preventClose, preventAbort, preventCancel, signal }) {
-  const reader = acquire(s), writer = writable.acquire(w), result = new Deferred();
-  let ending = false, lastWrite = Promise.resolve(), unlisten = noop;
-  s.disturbed = true;
-
-  const settle = (failed, error) => {
-    writable.release(writer);
-    release(reader);
-    unlisten();
-    if (failed) result.reject(error);
-    else result.resolve();
-  };
-  // Waits for all writes in progress, including those that are added in the meantime.
-  const written = async () => {
-    for (let last; last !== lastWrite;) {
-      last = lastWrite;
-      await last.catch(noop);
-    }
-  };
-  const shutdown = (action, failed, error) => {
-    if (ending) return;
-    ending = true;
-    const act = () => {
-      if (action === undefined) return settle(failed, error);
-      action().then(() => settle(failed, error), (e) => settle(true, e));
-    };
-    if (w.state === "writable" && !writable.closing(w)) written().then(act);
-    else act();
-  };
-  const sourceFailed = (error) => shutdown(preventAbort ? undefined : () => writable.abort(w, error), true, error);
-  const sourceClosed = () => shutdown(preventClose ? undefined : () => writable.closeOrPropagate(writer));
-  const sinkFailed = (error) => shutdown(preventCancel ? undefined : () => cancel(s, error), true, error);
-
-  if (signal !== undefined) {
-    const stop = () => {
-      const error = signal.reason, actions = [];
-      if (!preventAbort) actions.push(() => (w.state === "writable" ? writable.abort(w, error) : Promise.resolve()));
-      if (!preventCancel) actions.push(() => (s.state === "readable" ? cancel(s, error) : Promise.resolve()));
-      shutdown(() => Promise.all(actions.map((action) => action())), true, error);
-    };
-    if (signal.aborted) {
-      stop();
-      return result.promise;
-    }
-    unlisten = onAbort(signal, stop);
-  }
-
-  if (s.state === "errored") sourceFailed(s.error);
-  else reader.closed.promise.then(undefined, sourceFailed);
-  if (w.state === "errored") sinkFailed(w.error);
-  else writer.closed.promise.then(undefined, sinkFailed);
-  if (s.state === "closed") sourceClosed();
-  else reader.closed.promise.then(sourceClosed, noop);
-  if (writable.closing(w) || w.state === "closed") {
-    const error = new TypeError("the destination is closed");
-    shutdown(preventCancel ? undefined : () => cancel(s, error), true, error);
-  }
-
-  const step = () => {
-    if (ending) return;
-    writer.ready.promise.then(() => {
-      if (ending) return;
-      read(reader, {
-        chunk(chunk) {
-          lastWrite = handled(writable.write(writer, chunk));
-          step();
-        },
-        close: noop,
-        error: noop,
-      });
-    }, noop);
-  };
-  step();
-  return result.promise;
 }
 
 export class ReadableStreamDefaultController {
@@ -364,8 +204,8 @@ export class ReadableByteStreamController {
     this.#s = s;
   }
   get byobRequest() {
-    const _ = this.#s;
-    return null;
+    this.#s.responds = true;
+    return withPulls(this.#s, "offer");
   }
   get desiredSize() {
     return desiredSize(this.#s);
@@ -382,14 +222,9 @@ export class ReadableByteStreamController {
   }
 }
 
-function optionsOf(options) {
-  const { preventClose, preventAbort, preventCancel, signal } = dictionary(options, "the pipe options");
-  if (signal !== undefined && !isSignal(signal)) throw new TypeError("the signal option is not an AbortSignal");
-  return { preventClose: Boolean(preventClose), preventAbort: Boolean(preventAbort), preventCancel: Boolean(preventCancel), signal };
-}
-
 export class ReadableStream {
   #s;
+  /** @param {unknown} [source] @param {unknown} [strategy] */
   constructor(source = undefined, strategy = undefined) {
     if (source === ILLEGAL) {
       this.#s = create(this, strategy.source, strategy.size, strategy.mark, strategy.bytes);
@@ -397,15 +232,18 @@ export class ReadableStream {
     }
     if (source === undefined) source = {};
     else if (!isObject(source)) throw new TypeError("the source is not an object");
-    const [onStart, onPull, onCancel] = ["start", "pull", "cancel"].map((name) => method(source, name, "the source"));
+    const given = strategyOf(strategy), { autoAllocateChunkSize: chunkSize } = source;
+    const [onCancel, onPull, onStart] = ["cancel", "pull", "start"].map((name) => method(source, name, "the source"));
     const { type } = source, bytes = type !== undefined;
     if (bytes && `${type}` !== "bytes") throw new TypeError(`invalid source type: ${String(type)}`);
-    const { mark, size } = strategyOf(strategy, bytes ? 0 : 1);
+    const { mark = bytes ? 0 : 1, size } = given;
     if (bytes && size !== undefined) throw new RangeError("a byte stream cannot have a size function");
     const s = (this.#s = create(this, {
       pull: () => (onPull === undefined ? Promise.resolve() : attempt(onPull, source, [s.controller])),
       cancel: (reason) => (onCancel === undefined ? Promise.resolve() : attempt(onCancel, source, [reason])),
     }, size, mark, bytes));
+    if (bytes && chunkSize !== undefined) s.allocate = enforceRange(chunkSize, "autoAllocateChunkSize");
+    if (s.allocate === 0) throw new TypeError("autoAllocateChunkSize is zero");
     s.controller = makeController(s);
     begin(s, Promise.resolve(onStart?.call(source, s.controller)));
   }
@@ -451,17 +289,14 @@ export class ReadableStream {
     const s = this.#s, { mode } = dictionary(options, "the reader options");
     if (mode === undefined) return makeReader(s);
     if (`${mode}` !== "byob") throw new TypeError(`invalid reader mode: ${String(mode)}`);
-    return makeByobReader(s);
+    return new (buffers().ReadableStreamBYOBReader)(this);
   }
   tee() {
-    return tee(this.#s);
+    return pipes().tee(this.#s);
   }
   pipeTo(destination, options = undefined) {
     try {
-      const s = this.#s, w = writable.writableOf(destination), settings = optionsOf(options);
-      if (s.reader !== null) throw new TypeError("the stream is locked to a reader");
-      if (w.writer !== null) throw new TypeError("the destination is locked to a writer");
-      return pipe(s, w, settings);
+      return pipes().pipeTo(this.#s, destination, options);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -469,13 +304,7 @@ export class ReadableStream {
   pipeThrough(transform, options = undefined) {
     const s = this.#s;
     need(arguments, 1, "pipeThrough");
-    const { readable, writable: destination } = dictionary(transform, "the transform");
-    stateOf(readable);
-    const w = writable.writableOf(destination), settings = optionsOf(options);
-    if (s.reader !== null) throw new TypeError("the stream is locked to a reader");
-    if (w.writer !== null) throw new TypeError("the writable side is locked to a writer");
-    handled(pipe(s, w, settings));
-    return readable;
+    return pipes().pipeThrough(s, transform, options);
   }
   values(options = undefined) {
     const s = this.#s, { preventCancel } = dictionary(options, "the iterator options");
@@ -568,38 +397,9 @@ export class ReadableStreamDefaultReader {
   }
 }
 
-export class ReadableStreamBYOBReader {
-  #r;
-  constructor(stream) {
-    const s = stateOf(stream);
-    if (!s.bytes) throw new TypeError("a BYOB reader needs a stream of type bytes");
-    this.#r = acquire(s);
-  }
-  static {
-    makeByobReader = (s) => new ReadableStreamBYOBReader(s.self);
-  }
-  get closed() {
-    return this.#r.closed.promise;
-  }
-  cancel(reason = undefined) {
-    return this.#r.s === null ? released() : cancel(this.#r.s, reason);
-  }
-  async read(view, options = undefined) {
-    const reader = this.#r, { min = 1 } = dictionary(options, "the read options");
-    if (!ArrayBuffer.isView(view) || view.byteLength === 0) throw new TypeError("read of a BYOB reader needs a view that is not empty");
-    const least = enforceRange(min, "min");
-    if (least === 0) throw new TypeError("min is zero");
-    if (least > (view.length ?? view.byteLength)) throw new RangeError("min is larger than the view");
-    return reader.s === null ? released() : readInto(reader, view, least);
-  }
-  releaseLock() {
-    if (this.#r.s !== null) release(this.#r);
-  }
-}
-
 export const newReadable = (source, size, mark, bytes = false) => stateOf(new ReadableStream(ILLEGAL, { source, size, mark, bytes }));
 
-define(ReadableStream, ReadableStreamDefaultReader, ReadableStreamBYOBReader, ReadableStreamDefaultController, ReadableByteStreamController);
+define(ReadableStream, ReadableStreamDefaultReader, ReadableStreamDefaultController, ReadableByteStreamController);
 
 export const isStream = (value) => value instanceof ReadableStream;
 export const isDisturbed = (stream) => stateOf(stream).disturbed;

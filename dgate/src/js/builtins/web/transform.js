@@ -1,4 +1,4 @@
-import { define, isObject } from "dgate:idl";
+import { isObject, tag } from "dgate:idl";
 import { Deferred, attempt, method, strategyOf } from "dgate:queue";
 import * as readable from "dgate:streams";
 import * as writable from "dgate:writable";
@@ -126,6 +126,7 @@ export class TransformStreamDefaultController {
 
 export class TransformStream {
   #t;
+  /** @param {unknown} [transformer] @param {unknown} [writableStrategy] @param {unknown} [readableStrategy] */
   constructor(transformer = undefined, writableStrategy = undefined, readableStrategy = undefined) {
     if (transformer === undefined || transformer === null) transformer = {};
     else if (!isObject(transformer)) throw new TypeError("the transformer is not an object");
@@ -154,7 +155,7 @@ export class TransformStream {
     };
     writable.begin(t.w, started.promise);
     readable.begin(t.r, started.promise);
-    started.resolve(onStart?.call(transformer, controller));
+    started.resolve(onStart && Reflect.apply(onStart, transformer, [controller]));
   }
   get readable() {
     return this.#t.r.self;
@@ -164,4 +165,5 @@ export class TransformStream {
   }
 }
 
-define(TransformStream, TransformStreamDefaultController);
+tag(TransformStream);
+tag(TransformStreamDefaultController);

@@ -207,6 +207,7 @@ export class URL {
       return url;
     };
   }
+  /** @param {unknown} [url] @param {unknown} [base] */
   static parse(url, base = undefined) {
     need(arguments, 1, "URL.parse");
     const parts = parse(url, base);

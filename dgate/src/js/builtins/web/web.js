@@ -2,8 +2,6 @@ import { later } from "dgate:idl";
 import "dgate:events";
 import "dgate:url";
 import "dgate:encoding";
-import "dgate:clone";
-import "dgate:transform";
 
 export { hrefOf, urlWith } from "dgate:url";
 export { isSignal, newSignal, abortSignal, onAbort } from "dgate:events";
@@ -12,6 +10,9 @@ export { readAll, streamFrom, isStream, isDisturbed, isLocked } from "dgate:stre
 later("dgate:console", ["console"], false);
 later("dgate:console", ["reportError"], true);
 
+later("dgate:clone", ["structuredClone"], true);
+later("dgate:transform", ["TransformStream", "TransformStreamDefaultController"], false);
+later("dgate:writable", ["WritableStream", "WritableStreamDefaultController", "WritableStreamDefaultWriter"], false);
 later("dgate:finalization", ["FinalizationRegistry"], false);
 
 const navigator = Object.freeze({ userAgent: "DGate" });

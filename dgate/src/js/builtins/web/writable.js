@@ -1,4 +1,4 @@
-import { define, isObject } from "dgate:idl";
+import { isObject, tag } from "dgate:idl";
 import { abortSignal, newSignal } from "dgate:events";
 import { Deferred, Queue, attempt, handled, method, strategyOf } from "dgate:queue";
 
@@ -265,6 +265,7 @@ export class WritableStreamDefaultController {
 
 export class WritableStream {
   #w;
+  /** @param {unknown} [sink] @param {unknown} [strategy] */
   constructor(sink = undefined, strategy = undefined) {
     if (sink === ILLEGAL) {
       this.#w = create(this, strategy.sink, strategy.size, strategy.mark);
@@ -272,14 +273,14 @@ export class WritableStream {
     }
     if (sink === undefined) sink = {};
     else if (!isObject(sink)) throw new TypeError("the sink is not an object");
+    const { mark, size } = strategyOf(strategy, 1);
     const [onStart, onWrite, onClose, onAborted] = ["start", "write", "close", "abort"].map((name) => method(sink, name, "the sink"));
     if (sink.type !== undefined) throw new RangeError("type of a sink is reserved");
-    const { mark, size } = strategyOf(strategy, 1);
     const call = (callback, ...args) => (callback === undefined ? Promise.resolve() : attempt(callback, sink, args));
     const w = (this.#w = create(this, {
       write: (chunk) => call(onWrite, chunk, w.controller), close: () => call(onClose), abort: (reason) => call(onAborted, reason),
     }, size, mark));
-    begin(w, Promise.resolve(onStart?.call(sink, w.controller)));
+    begin(w, Promise.resolve(onStart && Reflect.apply(onStart, sink, [w.controller])));
   }
   static {
     streamOf = (value) => {
@@ -343,4 +344,4 @@ export class WritableStreamDefaultWriter {
 export const writableOf = (stream) => streamOf(stream);
 export const newWritable = (sink, size, mark) => streamOf(new WritableStream(ILLEGAL, { sink, size, mark }));
 
-define(WritableStream, WritableStreamDefaultWriter, WritableStreamDefaultController);
+for (const type of [WritableStream, WritableStreamDefaultWriter, WritableStreamDefaultController]) tag(type);

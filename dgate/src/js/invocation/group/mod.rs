@@ -8,14 +8,13 @@
 mod sweeper;
 
 use super::slot::Slot;
-use crate::js::engine::code::{Code, HOOKS, Hook};
+use crate::js::engine::code::{Code, Exports, HOOKS, Hook};
 use crate::js::engine::failure::Failure;
 use crate::js::engine::services::Services;
 use crate::js::engine::threads::{THREADS, Threads};
 use crate::js::engine::turns::Turn;
 use dgate_core::Exchange;
 use dgate_core::exchange::WeakExchange;
-use dgate_core::hook::HookSet;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +34,7 @@ const FEW: usize = 32;
 pub(crate) struct Group {
     code: Arc<Code>,
     /// The exports of each module, by index.
-    exports: Vec<HookSet>,
+    exports: Vec<Exports>,
     /// Whether a request may call several hooks of the group.
     several_hooks: bool,
     /// One per worker, followed by one per thread.
@@ -155,8 +154,9 @@ impl Group {
         let workers = dgate_core::upstream::workers();
         let exports = first.exports();
         let hooks = (0..HOOKS.len()).map(Hook::set);
-        let hooks = hooks.flat_map(|hook| exports.iter().filter(move |set| set.contains(hook)));
-        let several_hooks = hooks.count() > 1;
+        let hooks =
+            hooks.flat_map(|hook| exports.iter().filter(move |one| one.hooks.contains(hook)));
+        let several_hooks = hooks.count() + exports.iter().filter(|one| one.fetch).count() > 1;
         let group = Arc::new(Self {
             code,
             exports,
@@ -218,7 +218,7 @@ impl Group {
     }
 
     /// The exports of each module, by index.
-    pub(crate) fn exports(&self) -> &[HookSet] {
+    pub(crate) fn exports(&self) -> &[Exports] {
         &self.exports
     }
 

@@ -1,5 +1,6 @@
 //! Runs the table in `web.js` in a runtime that has only these modules, with virtual time.
 
+use dgate_typescript::{Language, transpile};
 use rquickjs::{
     Context, Ctx, Error, Function, Module, Object, Result, Runtime,
     function::Func,
@@ -18,6 +19,7 @@ const TIMERS: &str = r#"
         timers.set(next, { due: now + Math.max(1, delay), run, args });
         return next++;
     };
+    native.now = () => now;
     native.timeout = (delay) => new Promise((resolve) => setTimeout(resolve, delay));
     globalThis.clearTimeout = (id) => void timers.delete(id);
     globalThis.runTimer = () => {
@@ -77,12 +79,18 @@ impl Loader for Sources {
             "table" => include_str!("web.js"),
             _ => find(name).ok_or_else(|| Error::new_loading(name))?.source,
         };
+        if name.starts_with("dgate:web/") {
+            let code = transpile(name, source, Language::TypeScript).unwrap().code;
+            return Module::declare(ctx.clone(), name, code);
+        }
         Module::declare(ctx.clone(), name, source)
     }
 }
 
 fn load<'js>(ctx: Ctx<'js>, name: String) -> Result<Object<'js>> {
-    let (module, _) = Sources.load(&ctx, &name, None)?.eval()?;
+    // An import finds the module if another one has loaded it already.
+    let source = format!("export * from {name:?};");
+    let (module, _) = Module::declare(ctx, format!("load {name}"), source)?.eval()?;
     module.namespace()
 }
 

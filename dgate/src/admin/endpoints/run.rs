@@ -1,0 +1,47 @@
+//! `/api/v1/module/{namespace}/{name}/run`: starts the function `scheduled` of a module on this node.
+
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::problem::Refusal;
+use crate::control::Rejection;
+use crate::resource::{Key, Kind, Spec};
+use axum::response::IntoResponse;
+use http::StatusCode;
+use tokio::sync::Semaphore;
+
+/// Each run takes a thread that other endpoints need too.
+static RUNS: Semaphore = Semaphore::const_new(16);
+
+pub(super) async fn run(call: Call) -> Answer {
+    let key = Key::new(
+        Kind::Module,
+        call.parameter("namespace"),
+        call.parameter("name"),
+    );
+    let (control, missing) = (call.control(), || Rejection::NotFound(key.clone()));
+    let module = control.snapshot().load().module(&key).ok_or_else(missing)?;
+    if !module.is_scheduled() {
+        let detail = format!("module `{}` exports no function `scheduled`", key.name);
+        return Err(Refusal::conflict("conflict", detail));
+    }
+    let cron = match control.state().get(&key).map(|stored| &stored.spec) {
+        Some(Spec::Module(module)) => module.schedule.first().cloned().unwrap_or_default(),
+        _ => String::new(),
+    };
+    let busy = |_| {
+        Refusal::unavailable(
+            "overloaded",
+            "16 requested runs have not ended yet: try again later",
+        )
+    };
+    let permit = RUNS.try_acquire().map_err(busy)?;
+    off_the_runtime(move || {
+        let _permit = permit;
+        let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
+        let failed =
+            |detail| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "module_error", detail);
+        module.run_scheduled(&cron, now).map_err(failed)
+    })
+    .await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

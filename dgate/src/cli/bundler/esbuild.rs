@@ -1,0 +1,308 @@
+//! Finds and runs the program esbuild with DGate's options, and reads its errors.
+//!
+//! A bundle takes two runs. esbuild writes a metafile only beside an output file, and paths in an output file are
+//! relative to its folder. So the first run writes the metafile to a temporary folder, and the second one prints the code.
+
+use super::Entry;
+use super::graph::Graph;
+use super::imports::{extension, is_node};
+use crate::resource::Language;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+/// Time limit of one run. Large bundles take about a second.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const OPTIONS: &[&str] = &[
+    "--bundle",
+    "--format=esm",
+    "--target=es2022",
+    // This selects the main fields `browser`, `module` and `main`, and the replacements in the field `browser`.
+    "--platform=browser",
+    "--conditions=workerd,worker,browser,module",
+    "--define:process.env.NODE_ENV=\"production\"",
+    "--define:global=globalThis",
+    // Error classes often take their `name` from their constructor, which esbuild may rename.
+    "--keep-names",
+    "--loader:.html=text",
+    "--loader:.css=text",
+    "--loader:.svg=text",
+    "--loader:.md=text",
+    "--loader:.sql=text",
+    "--loader:.bin=binary",
+    "--external:dgate",
+    "--log-level=error",
+    "--log-limit=0",
+    "--color=false",
+];
+
+/// Without a tsconfig.json, TypeScript has the same meaning as in a module that is not bundled.
+const TSCONFIG: &str =
+    r#"{"compilerOptions":{"experimentalDecorators":true,"useDefineForClassFields":true}}"#;
+
+/// The esbuild of the nearest project, or else that of the `PATH`.
+pub(super) fn find(root: &Path) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let own = root.ancestors().map(|dir| dir.join("node_modules/.bin"));
+    let folders = own.chain(std::env::split_paths(&path));
+    let mut files = folders.map(|folder| folder.join("esbuild"));
+    std::path::absolute(files.find(|file| file.is_file())?).ok()
+}
+
+/// An error of esbuild.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Message {
+    pub(super) text: String,
+    /// Relative to the entry's folder. Empty without a position.
+    pub(super) file: String,
+    pub(super) position: Option<(u32, u32)>,
+}
+
+impl Message {
+    /// The import that esbuild has not found.
+    pub(super) fn unresolved(&self) -> Option<&str> {
+        let quoted = self.text.strip_prefix("Could not resolve \"")?;
+        quoted.strip_suffix('"')
+    }
+
+    /// The same, if it is a module of Node.
+    pub(super) fn node_module(&self) -> Option<&str> {
+        self.unresolved().filter(|name| is_node(name))
+    }
+}
+
+/// The runs for one bundle.
+pub(super) struct Esbuild {
+    program: PathBuf,
+    /// The entry's folder, without links.
+    root: PathBuf,
+    /// A temporary folder, which is removed with this value.
+    scratch: PathBuf,
+    arguments: Vec<String>,
+    /// The source of the entry, unless esbuild can read its file.
+    stdin: Option<String>,
+}
+
+impl Esbuild {
+    /// `modules` are the names for which `./NAME` in the entry's folder stays an import.
+    pub(super) fn new(
+        program: PathBuf,
+        root: PathBuf,
+        entry: &Entry<'_>,
+        modules: &BTreeSet<String>,
+    ) -> Result<Self, String> {
+        let mut arguments: Vec<_> = OPTIONS.iter().map(|&option| option.to_owned()).collect();
+        arguments.push(format!("--banner:js={}", dgate_typescript::BUNDLE));
+        for name in crate::js::node_modules() {
+            arguments.extend(["", "node:"].map(|prefix| format!("--external:{prefix}{name}")));
+        }
+        for name in modules {
+            // A relative path would also match the same text in other folders and in packages.
+            let path = root.join(name);
+            let external = |end| format!("--external:{}{end}", path.display());
+            arguments.extend(["", ".ts", ".js"].map(external));
+        }
+        let configures = |dir: &Path| {
+            let names = ["tsconfig.json", "jsconfig.json"];
+            names.iter().any(|name| dir.join(name).is_file())
+        };
+        if !root.ancestors().any(configures) {
+            arguments.push(format!("--tsconfig-raw={TSCONFIG}"));
+        }
+        let name = entry.file.file_name().unwrap_or_default().to_string_lossy();
+        let stdin = (!is_plain_file(entry)).then(|| entry.source.to_owned());
+        if stdin.is_some() {
+            let loader = match (extension(entry.file), entry.language) {
+                (loader @ ("tsx" | "jsx"), _) => loader,
+                (_, Language::JavaScript) => "js",
+                _ => "ts",
+            };
+            arguments.extend([format!("--sourcefile={name}"), format!("--loader={loader}")]);
+        } else {
+            arguments.push(format!("./{name}"));
+        }
+        let scratch = std::env::temp_dir().join(format!("dgate-{:016x}", fastrand::u64(..)));
+        let created = std::path::absolute(&scratch).and_then(|path| {
+            std::fs::DirBuilder::new().mode(0o700).create(&path)?;
+            Ok(path)
+        });
+        let scratch = created
+            .map_err(|error| format!("cannot create {}: {error}: set TMPDIR", scratch.display()))?;
+        Ok(Self {
+            program,
+            root,
+            scratch,
+            arguments,
+            stdin,
+        })
+    }
+
+    /// Replaces an import with a module that throws this error.
+    pub(super) fn replace(&mut self, import: &str, error: &str) {
+        let error = serde_json::Value::from(error);
+        // `module.exports` allows imports of any name. The comment takes the path that esbuild appends for `fs/x`.
+        let code = format!("module.exports = {{}}; throw new Error({error}); //");
+        let code = utf8_percent_encode(&code, NON_ALPHANUMERIC);
+        let alias = format!("--alias:{import}=data:text/javascript,{code}");
+        self.arguments.push(alias);
+    }
+
+    /// The inputs of the bundle.
+    pub(super) fn graph(&self) -> Result<Graph, Vec<Message>> {
+        let [out, meta] = ["out.js", "meta.json"].map(|name| self.scratch.join(name));
+        self.run(&[
+            &format!("--outfile={}", out.display()),
+            &format!("--metafile={}", meta.display()),
+        ])?;
+        let json = std::fs::read(meta).map_err(|error| self.failed(error))?;
+        serde_json::from_slice(&json).map_err(|error| self.failed(error))
+    }
+
+    /// The bundle with its source map.
+    pub(super) fn code(&self) -> Result<String, Vec<Message>> {
+        self.run(&["--sourcemap=inline", "--sources-content=false"])?;
+        std::fs::read_to_string(self.scratch.join("stdout")).map_err(|error| self.failed(error))
+    }
+
+    fn run(&self, more: &[&str]) -> Result<(), Vec<Message>> {
+        let status = self.wait_for(more).map_err(|error| self.failed(error))?;
+        if status.success() {
+            return Ok(());
+        }
+        let stderr = std::fs::read(self.scratch.join("stderr")).unwrap_or_default();
+        let stderr = String::from_utf8_lossy(&stderr);
+        let mut found = messages(&stderr);
+        if found.is_empty() {
+            let lines = stderr
+                .lines()
+                .map(str::trim)
+                .filter(|line| !line.is_empty());
+            let start: Vec<_> = lines.take(8).collect();
+            return Err(self.failed(format!("{status}: {}", start.join(" "))));
+        }
+        for message in &mut found {
+            message.position = message.position.map(|at| self.in_characters(message, at));
+        }
+        Err(found)
+    }
+
+    /// Files take the output, because a full pipe would block the program.
+    fn wait_for(&self, more: &[&str]) -> io::Result<ExitStatus> {
+        let stdin = match &self.stdin {
+            Some(source) => {
+                std::fs::write(self.scratch.join("stdin"), source)?;
+                File::open(self.scratch.join("stdin"))?.into()
+            }
+            None => Stdio::null(),
+        };
+        let mut child = Command::new(&self.program)
+            .args(&self.arguments)
+            .args(more)
+            .current_dir(&self.root)
+            // The result must depend on the project only.
+            .env_remove("NODE_PATH")
+            .stdin(stdin)
+            .stdout(File::create(self.scratch.join("stdout"))?)
+            .stderr(File::create(self.scratch.join("stderr"))?)
+            // The program of npm may be a script that starts the real one.
+            .process_group(0)
+            .spawn()?;
+        let start = Instant::now();
+        while start.elapsed() < TIMEOUT {
+            if let Some(status) = child.try_wait()? {
+                return Ok(status);
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        kill_process_group(Pid::from_child(&child), Signal::KILL)?;
+        child.wait()?;
+        Err(io::Error::other(format!("no result after {TIMEOUT:?}")))
+    }
+
+    /// esbuild counts the bytes of a line, and DGate its characters.
+    fn in_characters(&self, message: &Message, (line, column): (u32, u32)) -> (u32, u32) {
+        let text = std::fs::read_to_string(self.root.join(&message.file)).unwrap_or_default();
+        let found = text.split('\n').nth((line as usize).saturating_sub(1));
+        let before = found.and_then(|text| text.get(..column as usize - 1));
+        let count = |text: &str| text.trim_start_matches('\u{feff}').chars().count() as u32 + 1;
+        (line, before.map_or(column, count))
+    }
+
+    fn failed(&self, cause: impl std::fmt::Display) -> Vec<Message> {
+        vec![Message {
+            text: format!("{} failed: {cause}", self.program.display()),
+            ..Message::default()
+        }]
+    }
+}
+
+impl Drop for Esbuild {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.scratch);
+    }
+}
+
+/// Whether esbuild reads the entry's source from its file. It cannot for a pipe or UTF-16, and would look for the imports
+/// of a link in another folder.
+fn is_plain_file(entry: &Entry<'_>) -> bool {
+    let is_source = ["ts", "tsx", "mts", "js", "jsx", "mjs"].contains(&extension(entry.file));
+    let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
+    let is_utf8 = || std::fs::read_to_string(entry.file).is_ok_and(|text| !text.contains('\0'));
+    let is_same = || crate::config::text::read(entry.file).is_ok_and(|text| text == entry.source);
+    is_source && is_file && is_utf8() && is_same()
+}
+
+/// Reads the errors in esbuild's output. Each has a line with `[ERROR]`, an empty line, and then its position if it has
+/// one.
+fn messages(stderr: &str) -> Vec<Message> {
+    let lines: Vec<_> = stderr.lines().collect();
+    let place = |line: &&str| {
+        let line = line.strip_prefix("    ")?.strip_suffix(':')?;
+        let mut parts = line.rsplitn(3, ':');
+        let column: u32 = parts.next()?.parse().ok()?;
+        let line: u32 = parts.next()?.parse().ok()?;
+        Some((parts.next()?.to_owned(), (line, column.checked_add(1)?)))
+    };
+    let message = |(at, line): (usize, &&str)| {
+        let (_, text) = line.split_once(" [ERROR] ")?;
+        // Indented lines quote the source.
+        if line.starts_with(' ') {
+            return None;
+        }
+        let (file, position) = lines.get(at + 2).and_then(place).unzip();
+        Some(Message {
+            text: text.to_owned(),
+            file: file.unwrap_or_default(),
+            position,
+        })
+    };
+    lines.iter().enumerate().filter_map(message).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_errors_with_and_without_a_position() {
+        let stderr = "✘ [ERROR] Could not resolve \"fs\"\n\n    a b/c:d.ts:2:0:\n      2 │ \" [ERROR] \"\n\n\
+            ✘ [ERROR] Invalid target\n\n2 errors\n";
+        let found = messages(stderr);
+        assert_eq!(found.len(), 2);
+        assert_eq!(found[0].node_module(), Some("fs"));
+        assert_eq!(found[0].file, "a b/c:d.ts");
+        assert_eq!(found[0].position, Some((2, 1)));
+        assert_eq!(
+            (&*found[1].text, found[1].position),
+            ("Invalid target", None)
+        );
+    }
+}

@@ -1,0 +1,149 @@
+//! Decides from its imports whether a module needs a bundle. A module that the engine can load, or whose error the
+//! engine explains better, needs none.
+
+use super::{Entry, IsModule, problem};
+use crate::config::Problem;
+use crate::js::{beside, unnameable};
+use crate::resource::Language;
+use dgate_typescript::Position;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The extensions of files that an import may omit.
+const EXTENSIONS: [&str; 9] = ["ts", "tsx", "js", "jsx", "mts", "mjs", "cts", "cjs", "json"];
+
+/// The modules of Node that need no prefix `node:`.
+const NODE: &str = "assert async_hooks buffer child_process cluster console constants crypto dgram \
+    diagnostics_channel dns domain events fs http http2 https inspector module net os path perf_hooks process \
+    punycode querystring readline repl stream string_decoder sys timers tls trace_events tty url util v8 vm wasi \
+    worker_threads zlib";
+
+/// Whether an import names a module of Node, available or not.
+pub(super) fn is_node(specifier: &str) -> bool {
+    let first = specifier.split('/').next().unwrap_or_default();
+    first.starts_with("node:") || NODE.split_whitespace().any(|name| name == first)
+}
+
+/// Why a module needs a bundle.
+pub(super) struct Needs {
+    /// The first import that needs it. `None` for a file with JSX.
+    import: Option<(String, Position)>,
+    /// The names in `./NAME` that stay imports.
+    kept: BTreeSet<String>,
+}
+
+impl Needs {
+    pub(super) fn of(entry: &Entry<'_>, is_module: IsModule<'_>) -> Option<Self> {
+        if dgate_typescript::is_bundle(entry.source) {
+            return None;
+        }
+        let mut needs = Self {
+            import: None,
+            kept: BTreeSet::new(),
+        };
+        let language = match entry.language {
+            Language::JavaScript => dgate_typescript::Language::JavaScript,
+            _ => dgate_typescript::Language::TypeScript,
+        };
+        let has_jsx = matches!(extension(entry.file), "tsx" | "jsx");
+        let Ok(out) = dgate_typescript::transpile("module", entry.source, language) else {
+            return has_jsx.then_some(needs);
+        };
+        let fixed = out.imports.into_iter();
+        let fixed = fixed.map(|import| (import.specifier, import.position, true));
+        let dynamic = out.dynamic_imports.into_iter();
+        let dynamic = dynamic.filter_map(|i| Some((i.specifier?, i.position, false)));
+        for (specifier, position, is_static) in fixed.chain(dynamic) {
+            let name = specifier.strip_prefix("./");
+            let bundled = match name.filter(|name| !name.contains('/')) {
+                Some(name) => {
+                    // Without a file, it is a stored module, or the engine suggests one with a similar name.
+                    let kept = !is_file(entry.folder(), name)
+                        || is_module(stem(name))
+                        || name != stem(name) && is_module(name);
+                    needs.kept.extend(kept.then(|| stem(name).to_owned()));
+                    !kept
+                }
+                None => is_bundled(entry.folder(), &specifier, is_static),
+            };
+            if bundled && needs.import.is_none() {
+                needs.import = Some((specifier, position));
+            }
+        }
+        needs.import.is_some().then_some(needs)
+    }
+
+    /// The modules that the files of the bundle may import. Bundling one would give it a second state.
+    pub(super) fn modules(
+        &self,
+        entry: &Entry<'_>,
+        root: &Path,
+        is_module: IsModule<'_>,
+    ) -> BTreeSet<String> {
+        let files = std::fs::read_dir(root).into_iter().flatten().flatten();
+        let files = files.map(|file| file.path());
+        let sources = files.filter(|file| matches!(extension(file), "ts" | "js" | "mts" | "mjs"));
+        let names = sources.filter_map(|file| Some(file.file_stem()?.to_str()?.to_owned()));
+        let own = entry.file.file_stem().unwrap_or_default();
+        let names = names.filter(|name| own != name.as_str() && is_module(name));
+        let kept = self.kept.iter().filter(|name| own != name.as_str());
+        names.chain(kept.cloned()).collect()
+    }
+
+    /// The error if esbuild is not installed.
+    pub(super) fn without_esbuild(&self, entry: &Entry<'_>) -> Problem {
+        let advice = "needs esbuild, which was not found: run `npm install --save-dev esbuild`";
+        let Some((specifier, at)) = &self.import else {
+            return problem(entry.file, None, format!("JSX {advice}"));
+        };
+        let mut detail = format!("the import `{specifier}` {advice}");
+        let name = specifier.strip_prefix("./").filter(|n| !n.contains('/'));
+        if let Some(file) = name.and_then(|name| beside(entry.folder(), name)) {
+            let other = unnameable(&file).unwrap_or_else(|| "declare it as one".to_owned());
+            detail += &format!("; {} is not a module: {other}", file.display());
+        }
+        problem(entry.file, Some((at.line, at.column)), detail)
+    }
+}
+
+/// Whether an import other than `./NAME` needs a bundle.
+fn is_bundled(folder: &Path, specifier: &str, is_static: bool) -> bool {
+    if specifier.starts_with(['.', '/']) {
+        // `import()` of something unknown is an exception that the module may expect.
+        return is_static || is_file(folder, specifier);
+    }
+    let first = specifier.split('/').next().unwrap_or_default();
+    let is_built_in = first == "dgate" || crate::js::node_modules().any(|name| name == first);
+    if is_built_in || first.is_empty() || specifier.contains(':') {
+        return false;
+    }
+    is_static && !is_node(specifier) || is_installed(folder, first)
+}
+
+fn is_installed(folder: &Path, package: &str) -> bool {
+    let root = std::fs::canonicalize(Path::new(".").join(folder));
+    let has = |folder: &Path| folder.join("node_modules").join(package).exists();
+    root.is_ok_and(|root| root.ancestors().any(has))
+}
+
+/// Whether a relative import finds a file.
+fn is_file(folder: &Path, path: &str) -> bool {
+    let found = |extension: &&str| {
+        let [file, index] =
+            [stem(path), &format!("{path}/index")].map(|f| format!("{f}.{extension}"));
+        folder.join(file).is_file() || folder.join(index).is_file()
+    };
+    folder.join(path).is_file() || EXTENSIONS.iter().any(found)
+}
+
+/// The module for `NAME`, `NAME.ts` and `NAME.js`.
+fn stem(name: &str) -> &str {
+    let stem = name.strip_suffix(".ts");
+    stem.or_else(|| name.strip_suffix(".js")).unwrap_or(name)
+}
+
+/// Empty if the file has none.
+pub(super) fn extension(file: &Path) -> &str {
+    let extension = file.extension().and_then(|extension| extension.to_str());
+    extension.unwrap_or_default()
+}

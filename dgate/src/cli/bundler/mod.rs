@@ -1,0 +1,265 @@
+//! Bundles a module that imports other files or npm packages into one source with an inline source map.
+//!
+//! All commands that read the files of modules come here, except `dgate serve`. `imports` decides whether a module needs
+//! a bundle, `esbuild` runs that program, `graph` reads its report about the inputs, and `resources` handles the modules
+//! of a configuration. Imports of modules, of `dgate` and of the built-in Node modules stay imports.
+
+mod esbuild;
+mod graph;
+mod imports;
+mod resources;
+
+pub(super) use resources::{add_inputs, bundle_resources, modules, relocate};
+
+use crate::config::{Diagnostic, Problem, Span};
+use crate::input::source_map::{COMMENT, InlineMap};
+use crate::js::{InFile, LoadError, beside, unnameable};
+use crate::resource::{Language, MAX_SOURCE, Module};
+use esbuild::{Esbuild, Message};
+use graph::Graph;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// The source of a module and its file. The file need not exist; imports are relative to its folder.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) file: &'a Path,
+    pub(super) source: &'a str,
+    pub(super) language: Language,
+}
+
+/// A bundle.
+pub(super) struct Bundled {
+    /// JavaScript, which modules of both languages accept.
+    pub(super) source: String,
+    /// The files that it was made from, without the entry.
+    pub(super) inputs: Vec<PathBuf>,
+}
+
+/// Tells whether `./NAME` is a module, and so stays an import.
+pub(super) type IsModule<'a> = &'a dyn Fn(&str) -> bool;
+
+impl<'a> Entry<'a> {
+    pub(super) fn of(file: &'a Path, module: &'a Module) -> Self {
+        Self {
+            file,
+            source: &module.source,
+            language: module.language,
+        }
+    }
+
+    /// The folder as the user has named it. Empty for the working directory.
+    fn folder(&self) -> &'a Path {
+        self.file.parent().unwrap_or(Path::new(""))
+    }
+
+    /// Whether the engine cannot load the source as it is.
+    pub(super) fn needs_bundle(&self, is_module: IsModule<'_>) -> bool {
+        imports::Needs::of(self, is_module).is_some()
+    }
+
+    /// Bundles the module. Returns `None`, and starts no program, if it needs no bundle.
+    ///
+    /// # Errors
+    /// The errors in the files, or that esbuild is missing or has failed.
+    pub(super) fn bundle(&self, is_module: IsModule<'_>) -> Result<Option<Bundled>, Vec<Problem>> {
+        let Some(needs) = imports::Needs::of(self, is_module) else {
+            return Ok(None);
+        };
+        let failed = |detail: String| vec![problem(self.file, None, detail)];
+        let root = std::fs::canonicalize(Path::new(".").join(self.folder()));
+        let root = root.map_err(|error| failed(error.to_string()))?;
+        let Some(program) = esbuild::find(&root) else {
+            return Err(vec![needs.without_esbuild(self)]);
+        };
+        let modules = needs.modules(self, &root, is_module);
+        let mut esbuild = Esbuild::new(program, root, self, &modules).map_err(failed)?;
+        let placed = |found: Vec<Message>| -> Vec<Problem> {
+            found.iter().map(|message| self.place(message)).collect()
+        };
+        let graph = match esbuild.graph() {
+            Ok(graph) => graph,
+            Err(found) => {
+                let (missing, other): (Vec<_>, _) =
+                    found.into_iter().partition(|m| m.node_module().is_some());
+                if !other.is_empty() {
+                    return Err(placed(other));
+                }
+                // Many packages import a Node module only on a path that they do not take here.
+                replace_missing(&mut esbuild, &missing);
+                let graph = esbuild.graph().map_err(placed)?;
+                let needed: Vec<_> = needed(missing, &graph);
+                if !needed.is_empty() {
+                    return Err(placed(needed));
+                }
+                graph
+            }
+        };
+        let source = with_require(&esbuild.code().map_err(placed)?, &graph);
+        if source.len() as u64 > MAX_SOURCE.bytes() {
+            return Err(failed(too_large(source.len(), &graph)));
+        }
+        let inputs = graph.inputs().map(|input| self.folder().join(input));
+        let inputs = inputs.filter(|path| path.is_file()).collect();
+        Ok(Some(Bundled { source, inputs }))
+    }
+
+    fn place(&self, message: &Message) -> Problem {
+        let detail = match (message.node_module(), message.unresolved()) {
+            (Some(name), _) => unavailable(name, [message.file.as_str()]),
+            (None, Some(path)) if path.starts_with(['.', '/']) => {
+                format!("cannot find the file `{path}`")
+            }
+            (None, Some(name)) if name.contains(':') => {
+                format!("unknown import `{name}`: only files and npm packages can be bundled")
+            }
+            (None, Some(name)) => format!(
+                "cannot find the import `{name}`: check its name, or run `npm install` for its package"
+            ),
+            (None, None) => message.text.clone(),
+        };
+        match message.position {
+            Some(at) => problem(&self.folder().join(&message.file), Some(at), detail),
+            None => problem(self.file, None, detail),
+        }
+    }
+}
+
+/// Replaces each missing Node module with one that throws when it is loaded.
+fn replace_missing(esbuild: &mut Esbuild, missing: &[Message]) {
+    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for message in missing {
+        if let Some(name) = message.node_module() {
+            users.entry(name).or_default().push(&message.file);
+        }
+    }
+    for (name, files) in users {
+        esbuild.replace(name, &unavailable(name, files));
+    }
+}
+
+/// The imports of missing Node modules that would fail in any case, because they run when the bundle is loaded.
+fn needed(mut missing: Vec<Message>, graph: &Graph) -> Vec<Message> {
+    let imports = graph.static_imports();
+    missing.retain(|message| {
+        let name = message.node_module().unwrap_or_default();
+        imports.contains(&(message.file.as_str(), name))
+    });
+    missing
+}
+
+/// The error for a Node module that these files import.
+fn unavailable<'a>(name: &str, files: impl IntoIterator<Item = &'a str>) -> String {
+    let user = |file| match graph::package(file) {
+        Some(package) => format!("the package `{package}`"),
+        None => format!("`{file}`"),
+    };
+    let users: BTreeSet<_> = files.into_iter().map(user).collect();
+    let users = Vec::from_iter(users).join(" or ");
+    let available = Vec::from_iter(crate::js::node_modules()).join(", ");
+    format!(
+        "{users} needs the Node module `{name}`, which is not available: use code for Workers or browsers; the \
+         available Node modules are {available}"
+    )
+}
+
+fn too_large(size: usize, graph: &Graph) -> String {
+    let part = |(name, bytes): (&str, u64)| format!("{name} ({} KiB)", bytes.div_ceil(1024));
+    let largest: Vec<_> = graph.by_size().into_iter().take(5).map(part).collect();
+    format!(
+        "the bundle has {size} bytes with its source map, more than {MAX_SOURCE}: import less; its largest inputs are {}",
+        largest.join(", ")
+    )
+}
+
+/// Adds the function `require` for the built-in Node modules that CommonJS code asks for. esbuild only leaves calls of
+/// it. Imports and functions are hoisted, so they can follow the code, and the source map stays valid.
+fn with_require(code: &str, graph: &Graph) -> String {
+    let (mut imports, mut cases) = (String::new(), String::new());
+    for (at, path) in graph.required().into_iter().enumerate() {
+        // `buffer/` selects the npm package that imitates the Node module.
+        let name = path.trim_start_matches("node:").trim_end_matches('/');
+        if crate::js::node_modules().any(|known| known == name) {
+            imports += &format!("import __dgate_node{at} from \"node:{name}\";\n");
+            cases += &format!("  if (name === {path:?}) return __dgate_node{at};\n");
+        }
+    }
+    let (Some(end), false) = (code.rfind(COMMENT), imports.is_empty()) else {
+        return code.to_owned();
+    };
+    let (code, map) = code.split_at(end);
+    let other = "  throw new Error(`cannot find module '${name}': it is not in the bundle`);";
+    format!("{code}{imports}function require(name) {{\n{cases}{other}\n}}\n{map}")
+}
+
+fn problem(file: &Path, at: Option<(u32, u32)>, detail: String) -> Problem {
+    Problem {
+        diagnostic: Diagnostic::new("", span(at), detail),
+        variable: None,
+        file: Some(file.to_owned()),
+    }
+}
+
+fn span(at: Option<(u32, u32)>) -> Span {
+    at.map_or(Span::NONE, |(line, column)| {
+        Span::new(line as usize, column as usize)
+    })
+}
+
+/// The original file and position for a position in the source of a module that was read from `file`.
+pub(super) fn origin(
+    file: &Path,
+    source: &str,
+    at: Option<(u32, u32)>,
+) -> (PathBuf, Option<(u32, u32)>) {
+    let bundled = at.filter(|_| dgate_typescript::is_bundle(source));
+    let Some(((line, column), map)) = bundled.and_then(|at| Some((at, InlineMap::of(source)?)))
+    else {
+        return (file.to_owned(), at);
+    };
+    let Some((name, at)) = map.original(line, column) else {
+        return (file.to_owned(), None);
+    };
+    let near = file.with_file_name(name);
+    // The file of `dgate module build` may be in another folder.
+    (if near.is_file() { near } else { name.into() }, Some(at))
+}
+
+/// Why the files of a module cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unread {
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// The message has a line for each error, and ends with [`NOT_BUNDLED`].
+    #[error("{}\n{NOT_BUNDLED}", lines(.0).join("\n"))]
+    Bundle(Vec<Problem>),
+}
+
+/// The last line of [`Unread::Bundle`].
+pub(super) const NOT_BUNDLED: &str = "the module cannot be bundled";
+
+/// Formats errors as `file:line:col: message`.
+pub(super) fn lines(problems: &[Problem]) -> Vec<String> {
+    let all = crate::config::ConfigError::of(None, problems.to_vec()).to_string();
+    all.lines().map(str::to_owned).collect()
+}
+
+/// Whether `./NAME` is a module for commands that take a file: a file in its folder that has a valid name.
+pub(super) fn is_beside(folder: &Path, name: &str) -> bool {
+    beside(folder, name).is_some_and(|file| unnameable(&file).is_none())
+}
+
+/// Bundles a module if it needs that, for commands that take a file.
+pub(super) fn bundle_module(file: &Path, module: &mut Module) -> Result<(), Unread> {
+    let entry = Entry::of(file, module);
+    let bundled = entry.bundle(&|name| is_beside(entry.folder(), name));
+    if let Some(bundled) = bundled.map_err(Unread::Bundle)? {
+        module.source = bundled.source;
+    }
+    Ok(())
+}
+
+/// A module, followed by the modules beside it that it imports. Each one is bundled if it needs that.
+pub(super) fn family(file: &Path) -> Result<Vec<InFile>, Unread> {
+    crate::js::family(file, bundle_module)
+}

@@ -1,0 +1,117 @@
+//! Bundles the modules of a configuration or of `dgate apply` that have a `source_file`, and moves the positions of later
+//! errors from the bundles back to the original files.
+
+use super::{Entry, origin, span};
+use crate::config::{ConfigError, Files, Node, Problem, Value};
+use crate::gateway::StartError;
+use crate::resource::Language;
+
+/// The namespace and the name of each module in a tree of resources.
+pub(in crate::cli) fn modules(resources: &Node) -> Vec<(String, String)> {
+    let Some(Value::List(items)) = resources.get("modules").map(|list| &list.value) else {
+        return Vec::new();
+    };
+    let text = |item: &Node, field, default| {
+        let text = item.get(field).and_then(Node::as_str);
+        String::from(text.unwrap_or(default))
+    };
+    let key = |item| (text(item, "namespace", "default"), text(item, "name", ""));
+    items.iter().map(key).collect()
+}
+
+/// Replaces the sources that need a bundle, and adds the inputs of the bundles to `files`. `is_module` gets a namespace
+/// and a name, and knows the modules that `resources` does not declare.
+///
+/// # Errors
+/// The errors of all modules.
+pub(in crate::cli) fn bundle_resources(
+    resources: &mut Node,
+    files: &mut Files,
+    is_module: &dyn Fn(&str, &str) -> bool,
+) -> Result<(), Vec<Problem>> {
+    let (declared, mut problems) = (modules(resources), Vec::new());
+    for (at, (namespace, _)) in declared.iter().enumerate() {
+        let Some(file) = files.get(&format!("/modules/{at}/source")).cloned() else {
+            continue;
+        };
+        let language = resources.at(&format!("/modules/{at}/type"));
+        let language = match language.and_then(Node::as_str) {
+            Some("javascript") => Language::JavaScript,
+            _ => Language::TypeScript,
+        };
+        let Some(source) = source_of(resources, at) else {
+            continue;
+        };
+        let entry = Entry {
+            file: &file,
+            source,
+            language,
+        };
+        let known = |name: &str| {
+            let is_declared = declared.iter().any(|(a, b)| a == namespace && b == name);
+            is_declared || is_module(namespace, name)
+        };
+        match entry.bundle(&known) {
+            Ok(None) => {}
+            Ok(Some(bundled)) => {
+                *source = bundled.source;
+                add_inputs(files, bundled.inputs);
+            }
+            Err(found) => {
+                let new: Vec<_> = found
+                    .into_iter()
+                    .filter(|p| !problems.contains(p))
+                    .collect();
+                problems.extend(new);
+            }
+        }
+    }
+    problems.is_empty().then_some(()).ok_or(problems)
+}
+
+/// Adds files under keys that are no JSON pointers, because no field has their text.
+pub(in crate::cli) fn add_inputs(files: &mut Files, inputs: Vec<std::path::PathBuf>) {
+    let keyed = |input: std::path::PathBuf| (format!("input {}", input.display()), input);
+    files.extend(inputs.into_iter().map(keyed));
+}
+
+fn source_of(resources: &mut Node, at: usize) -> Option<&mut String> {
+    let Value::List(items) = field(resources, "modules")? else {
+        return None;
+    };
+    match field(items.get_mut(at)?, "source")? {
+        Value::String(source) => Some(source),
+        _ => None,
+    }
+}
+
+fn field<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Value> {
+    let Value::Map(entries) = &mut node.value else {
+        return None;
+    };
+    let (_, found) = entries.iter_mut().find(|(key, _)| key.text == name)?;
+    Some(&mut found.value)
+}
+
+/// Gives the errors in the bundles of these resources their original files and positions.
+pub(in crate::cli) fn relocate(
+    mut error: StartError,
+    resources: &Node,
+    files: &Files,
+) -> StartError {
+    let StartError::Config(ConfigError::Invalid { problems, .. }) = &mut error else {
+        return error;
+    };
+    for problem in problems {
+        let named =
+            |(_, file): &(&String, &std::path::PathBuf)| Some(*file) == problem.file.as_ref();
+        if let Some((pointer, file)) = files.iter().find(named)
+            && let Some(source) = resources.at(pointer).and_then(Node::as_str)
+            && let Some(at) = problem.diagnostic.span
+        {
+            let (file, at) = origin(file, source, Some((at.line as u32, at.col as u32)));
+            (problem.file, problem.diagnostic.span) = (Some(file), span(at).known());
+        }
+    }
+    error
+}

@@ -1,0 +1,242 @@
+//! Starts the scheduled runs of modules. Its thread exists only while a module has a `schedule`.
+//!
+//! In a cluster, a node first claims a run with a record that can be created only once. The leader claims at once, and
+//! the others a little later, so a run also happens while the leader changes.
+
+use super::{ChangeSet, Control, Options, Rejection, write_documents};
+use crate::js::JsModule;
+use crate::ledger::{Entry, Ledger, PLUGIN_RECORDS};
+use crate::resource::{Document, Key, Spec};
+use parking_lot::Mutex;
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Weak};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use time::OffsetDateTime;
+
+/// The most runs of one module at a time. Further ones are skipped.
+const OVERLAP: usize = 8;
+/// The most runs of all modules at a time. Further ones wait.
+const THREADS: usize = 64;
+/// The longest delay of a run, after the machine has slept or while a cluster has no leader.
+const LATE: Duration = Duration::from_secs(60);
+/// How long other nodes leave a run to the leader, and the pause between attempts to claim it.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How often waiting is checked.
+const POLL: Duration = Duration::from_millis(20);
+/// The collection of the claims, and how long they are kept. Clocks of nodes must differ by less.
+const CLAIMS: (&str, time::Duration) = ("dgate.runs", time::Duration::minutes(10));
+
+/// The state of the scheduler of a gateway.
+#[derive(Default)]
+pub(super) struct Scheduler {
+    /// Set if this gateway runs schedules, and whether the thread exists.
+    thread: Mutex<(Weak<Control>, bool)>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    stopped: AtomicBool,
+    /// The number of threads for runs.
+    running: AtomicUsize,
+    /// The number of waiting and running runs of each module.
+    due: Mutex<HashMap<Key, usize>>,
+}
+
+/// A run that is due.
+struct Run {
+    key: Key,
+    module: Arc<JsModule>,
+    cron: String,
+    /// The same on all nodes.
+    id: String,
+    second: i64,
+    shared: Arc<Shared>,
+    has_thread: bool,
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        let mut due = self.shared.due.lock();
+        match due.get_mut(&self.key) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(due.remove(&self.key)),
+        }
+        self.shared
+            .running
+            .fetch_sub(usize::from(self.has_thread), SeqCst);
+    }
+}
+
+impl Control {
+    /// From now on, schedules run. A node of a cluster calls this after it has its log.
+    pub(crate) fn run_schedules(self: &Arc<Self>) {
+        self.scheduler.thread.lock().0 = Arc::downgrade(self);
+        self.wake_scheduler();
+    }
+
+    /// Starts no further runs. The future is ready when the running ones have ended.
+    #[cfg(feature = "cli")]
+    pub(crate) fn end_schedules(&self) -> impl Future<Output = ()> + use<> {
+        let shared = self.scheduler.shared.clone();
+        shared.stopped.store(true, SeqCst);
+        async move {
+            while shared.running.load(SeqCst) > 0 {
+                tokio::time::sleep(POLL).await;
+            }
+        }
+    }
+
+    pub(super) fn wake_scheduler(&self) {
+        let (control, exists) = &mut *self.scheduler.thread.lock();
+        if *exists || control.strong_count() == 0 || !self.has_schedules() {
+            return;
+        }
+        let control = control.clone();
+        let thread = std::thread::Builder::new().name("dgate-schedule".to_owned());
+        match thread.spawn(move || watch(&control)) {
+            Ok(_) => *exists = true,
+            Err(error) => tracing::error!(%error, "cannot start the thread for schedules"),
+        }
+    }
+
+    fn has_schedules(&self) -> bool {
+        !self.scheduler.shared.stopped.load(SeqCst)
+            && self.snapshot.load().triggers().next().is_some()
+    }
+
+    /// The runs that are due after the second `last` until `now`. Each expression has one at most.
+    fn due(&self, last: i64, now: i64) -> Vec<Run> {
+        let (shared, snapshot) = (&self.scheduler.shared, self.snapshot.load_full());
+        let first = (last + 1).max(now - LATE.as_secs() as i64);
+        let runs = snapshot.triggers().filter_map(|trigger| {
+            let second = (first..=now)
+                .rev()
+                .find(|second| trigger.cron.fires_at(*second))?;
+            let (key, mut due) = (&trigger.key, shared.due.lock());
+            let count = due.entry(key.clone()).or_default();
+            if *count >= OVERLAP {
+                skip(
+                    key,
+                    "earlier runs have not ended: lower `limits.wall`, or run it less often",
+                );
+                return None;
+            }
+            *count += 1;
+            Some(Run {
+                key: key.clone(),
+                module: trigger.module.clone(),
+                cron: trigger.text.clone(),
+                id: format!("{}/{}/{}/{second}", key.namespace, key.name, trigger.index),
+                second,
+                shared: shared.clone(),
+                has_thread: false,
+            })
+        });
+        runs.collect()
+    }
+}
+
+fn skip(key: &Key, reason: &str) {
+    let Key {
+        namespace, name, ..
+    } = key;
+    metrics::counter!("dgate_scheduled_runs_skipped_total", "namespace" => namespace.clone(), "module" => name.clone())
+        .increment(1);
+    tracing::warn!(namespace, module = name, reason, "skipped a scheduled run");
+}
+
+/// The thread. It reads the clock every second, because a timer would be late after the machine has slept.
+fn watch(control: &Weak<Control>) {
+    let mut last = OffsetDateTime::now_utc().unix_timestamp();
+    let mut waiting = VecDeque::<Run>::new();
+    while let Some(control) = control.upgrade() {
+        let mut thread = control.scheduler.thread.lock();
+        if !control.has_schedules() {
+            thread.1 = false;
+            return;
+        }
+        drop(thread);
+        let now = OffsetDateTime::now_utc();
+        let second = now.unix_timestamp();
+        waiting.extend(control.due(last, second));
+        // A clock that is set back a little repeats no runs. After a large step, it was wrong before.
+        last = if last - second > CLAIMS.1.whole_seconds() {
+            second
+        } else {
+            last.max(second)
+        };
+        while control.scheduler.shared.running.load(SeqCst) < THREADS
+            && let Some(run) = waiting.pop_front()
+        {
+            run.start(control.ledger.clone());
+        }
+        drop(control);
+        let rest =
+            Duration::from_secs(1).saturating_sub(Duration::from_nanos(now.nanosecond().into()));
+        sleep(if waiting.is_empty() {
+            rest
+        } else {
+            rest.min(POLL)
+        });
+    }
+}
+
+impl Run {
+    fn start(mut self, ledger: Arc<Ledger>) {
+        self.shared.running.fetch_add(1, SeqCst);
+        self.has_thread = true;
+        let key = self.key.clone();
+        let thread = std::thread::Builder::new().name("dgate-run".to_owned());
+        let started = thread.spawn(move || {
+            let run = self;
+            match run.claim(&ledger) {
+                // It logs its own failure.
+                Ok(true) => drop(run.module.run_scheduled(&run.cron, run.second * 1000)),
+                Ok(false) => {}
+                Err(error) => skip(
+                    &run.key,
+                    &format!("the cluster cannot agree on a node for it: {error}"),
+                ),
+            }
+        });
+        if let Err(error) = started {
+            skip(&key, &format!("cannot start a thread: {error}"));
+        }
+    }
+
+    /// Whether this node does the run.
+    fn claim(&self, ledger: &Arc<Ledger>) -> Result<bool, Rejection> {
+        let Some(log) = ledger.log() else {
+            return Ok(true);
+        };
+        if log.leadership() != Some(true) {
+            sleep(PAUSE);
+        }
+        // A write can succeed although its response is lost, so the record says whose it is.
+        let token = serde_json::Value::from(format!("{:032x}", fastrand::u128(..)));
+        let deadline = Instant::now() + LATE;
+        loop {
+            if let Ok(Some(record)) = ledger.plugin_record(CLAIMS.0, &self.id) {
+                return Ok(record.data == token);
+            }
+            if self.shared.stopped.load(SeqCst) {
+                return Ok(false);
+            }
+            let mut record = Document::new(PLUGIN_RECORDS, CLAIMS.0, &*self.id, token.clone());
+            record.expires_at = Some(OffsetDateTime::now_utc() + CLAIMS.1);
+            let options = Options {
+                if_none_match: true,
+                ..Options::default()
+            };
+            let change = ChangeSet::put(Spec::Document(Box::new(record)));
+            match write_documents(ledger, Entry::now(change, options)) {
+                Ok(_) => return Ok(true),
+                Err(error) if Instant::now() > deadline => return Err(error),
+                Err(_) => sleep(PAUSE),
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Reads the source map that a bundler writes into the last line of its output (ECMA-426).
+//!
+//! A map is part of a module's source, so it may be anything. An invalid map counts as no map, and time and memory are
+//! linear in its size.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use serde::Deserialize;
+
+/// The start of the line with the map.
+pub(crate) const COMMENT: &str = "//# sourceMappingURL=data:";
+
+/// Maximum length of a file name in bytes. A longer one loses its start.
+const MAX_NAME: usize = 300;
+
+/// Maps positions in a bundle to the files that it was made from.
+#[derive(Debug)]
+pub(crate) struct InlineMap {
+    /// Empty for generated code.
+    files: Vec<Box<str>>,
+    /// Indexes of `files`, in the order of the names.
+    sorted: Vec<usize>,
+    /// In the order of the bundle.
+    entries: Vec<Entry>,
+}
+
+/// Lines and columns start at 0.
+#[derive(Debug)]
+struct Entry {
+    generated: (u32, u32),
+    file: u32,
+    original: (u32, u32),
+}
+
+#[derive(Deserialize)]
+struct Fields {
+    sources: Vec<Option<String>>,
+    mappings: String,
+}
+
+impl InlineMap {
+    /// Decodes the map in the last line of a source.
+    pub(crate) fn of(source: &str) -> Option<Self> {
+        let line = source.trim_end().rsplit('\n').next()?;
+        let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
+        let json = STANDARD_NO_PAD.decode(encoded.trim_end_matches('='));
+        let fields: Fields = serde_json::from_slice(&json.ok()?).ok()?;
+        let entries = entries(&fields.mappings, fields.sources.len())?;
+        let names = fields.sources.into_iter().map(Option::unwrap_or_default);
+        let files: Vec<_> = names.map(|name| file_name(&name)).collect();
+        let mut sorted: Vec<_> = (0..files.len()).collect();
+        sorted.sort_unstable_by_key(|at| &files[*at]);
+        (!entries.is_empty()).then_some(Self {
+            files,
+            sorted,
+            entries,
+        })
+    }
+
+    /// The file and the position of the code at a position of the bundle. Lines and columns start at 1.
+    pub(crate) fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
+        let wanted = (line.checked_sub(1)?, column.saturating_sub(1));
+        let after = self.entries.partition_point(|e| e.generated <= wanted);
+        // A column before the first entry of its line is indentation.
+        let near = [after.wrapping_sub(1), after].map(|at| self.entries.get(at));
+        let mut near = near.into_iter().flatten();
+        let entry = near.find(|entry| entry.generated.0 == wanted.0)?;
+        let file = self.files.get(entry.file as usize)?;
+        let (line, column) = entry.original;
+        let position = (line.saturating_add(1), column.saturating_add(1));
+        (!file.is_empty()).then_some((&**file, position))
+    }
+
+    /// Whether the bundle was made from this file.
+    pub(crate) fn has(&self, file: &str) -> bool {
+        let compare = |at: &usize| (*self.files[*at]).cmp(file);
+        !file.is_empty() && self.sorted.binary_search_by(compare).is_ok()
+    }
+}
+
+/// A name that fits into one frame of a stack trace, and cannot be confused with the engine's `./name`.
+fn file_name(url: &str) -> Box<str> {
+    if url.starts_with("dataurl:") || url.starts_with("<data:") || url.starts_with("data:") {
+        return Box::default();
+    }
+    let name = percent_encoding::percent_decode_str(url).decode_utf8_lossy();
+    let name = name.replace(char::is_control, "?").replace(" (", "_(");
+    let start = name.ceil_char_boundary(name.len().saturating_sub(MAX_NAME));
+    name[start..].trim().trim_start_matches("./").into()
+}
+
+fn entries(mappings: &str, files: usize) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    // Each number is the difference from the previous one: column, file, original line, original column, name.
+    let mut values = [0_i64; 5];
+    for (line, segments) in mappings.split(';').enumerate() {
+        values[0] = 0;
+        for segment in segments.split(',') {
+            let (mut rest, mut count) = (segment.as_bytes(), 0);
+            while !rest.is_empty() {
+                let value = values.get_mut(count)?;
+                *value = value.checked_add(number(&mut rest)?)?;
+                count += 1;
+            }
+            if count < 4 {
+                continue;
+            }
+            let value = |at: usize| u32::try_from(values[at]).ok();
+            entries.push(Entry {
+                generated: (u32::try_from(line).ok()?, value(0)?),
+                file: value(1).filter(|file| (*file as usize) < files)?,
+                original: (value(2)?, value(3)?),
+            });
+        }
+    }
+    entries.sort_by_key(|entry| entry.generated);
+    entries.shrink_to_fit();
+    Some(entries)
+}
+
+/// Takes a number in base 64 VLQ: five bits for each digit, and the sign in the lowest bit.
+fn number(text: &mut &[u8]) -> Option<i64> {
+    let mut bits = 0_i64;
+    for shift in (0..35).step_by(5) {
+        let (&digit, rest) = text.split_first()?;
+        *text = rest;
+        let digit = match digit {
+            b'A'..=b'Z' => digit - b'A',
+            b'a'..=b'z' => digit - b'a' + 26,
+            b'0'..=b'9' => digit - b'0' + 52,
+            b'+' => 62,
+            b'/' => 63,
+            _ => return None,
+        };
+        bits |= i64::from(digit & 31) << shift;
+        if digit < 32 {
+            return Some((bits >> 1) * (1 - 2 * (bits & 1)));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn map(sources: &[&str], mappings: &str) -> Option<InlineMap> {
+        let json = json!({"version": 3, "sources": sources, "mappings": mappings});
+        let encoded = base64::engine::general_purpose::STANDARD.encode(json.to_string());
+        InlineMap::of(&format!(
+            "a();\n{COMMENT}application/json;base64,{encoded}\r\n"
+        ))
+    }
+
+    #[test]
+    fn finds_the_entry_at_or_before_the_column() {
+        let map = map(&["a.ts", "./lib/b%20c.ts"], ";EAAA,ICgBE;;ADfF").unwrap();
+        assert_eq!(map.original(1, 1), None);
+        assert_eq!(map.original(2, 1), Some(("a.ts", (1, 1))));
+        assert_eq!(map.original(2, 6), Some(("a.ts", (1, 1))));
+        assert_eq!(map.original(2, 7), Some(("lib/b c.ts", (17, 3))));
+        assert_eq!(map.original(3, 1), None);
+        assert_eq!(map.original(4, 90), Some(("a.ts", (2, 1))));
+        assert_eq!(map.original(0, 0), None);
+        assert!(map.has("lib/b c.ts") && !map.has("b.ts"));
+    }
+
+    #[test]
+    fn ignores_invalid_maps() {
+        for mappings in ["", "ACAA", "AADA", "AAAAAA", "AAAg", "AA!A", "ggggggggA"] {
+            assert!(map(&["a.ts"], mappings).is_none(), "{mappings}");
+        }
+        assert!(InlineMap::of(&format!("{COMMENT};base64,e30=")).is_none());
+        assert!(InlineMap::of("a();").is_none());
+    }
+
+    #[test]
+    fn names_stay_short_and_on_one_line() {
+        let map = map(&[&format!("{}\n.ts", "ä".repeat(900))], "AAAA").unwrap();
+        let (name, _) = map.original(1, 1).unwrap();
+        assert!(name.len() <= MAX_NAME && name.ends_with("ä?.ts"));
+    }
+
+    #[test]
+    fn any_mappings_give_a_known_file_or_nothing() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..5000 {
+            let digit = |_| char::from(b"AAAACCDg/+9,,;"[random.usize(..14)]);
+            let mappings: String = (0..24).map(digit).collect();
+            if let Some(map) = map(&["a.ts", "b.ts"], &mappings) {
+                let mut found = (0..4).filter_map(|line| map.original(line, u32::MAX));
+                assert!(found.all(|(file, _)| map.has(file)));
+            }
+        }
+    }
+}

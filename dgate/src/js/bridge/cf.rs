@@ -1,0 +1,40 @@
+//! `request.cf` and `ctx.client.cf`: the place, the network and the protocol of the client, in the form of Workers.
+
+use dgate_core::Exchange;
+use dgate_core::placeholder::Locate;
+use http::{HeaderName, Version};
+use rquickjs::{Ctx, Object, Result};
+use std::sync::Arc;
+
+/// The header in which a `fetch` handler finds the address of the client.
+pub(crate) const CONNECTING_IP: HeaderName = HeaderName::from_static("cf-connecting-ip");
+
+pub(super) fn object<'js>(ctx: &Ctx<'js>, exchange: &Exchange) -> Result<Object<'js>> {
+    let (object, client) = (Object::new(ctx.clone())?, exchange.client());
+    let locator = exchange.vars().get::<Arc<dyn Locate>>().cloned();
+    if let Some((locator, ip)) = locator.zip(client.ip) {
+        let country = locator.country(ip).map(|country| ("country", country));
+        for (name, text) in country.into_iter().chain(locator.details(ip)) {
+            object.set(name, text)?;
+        }
+        if let Some(asn) = locator.asn(ip) {
+            object.set("asn", asn)?;
+        }
+    }
+    let protocol = match client
+        .connection
+        .as_ref()
+        .map(|connection| connection.version())
+    {
+        Some(Version::HTTP_10) => "HTTP/1.0",
+        Some(Version::HTTP_2) => "HTTP/2",
+        Some(Version::HTTP_3) => "HTTP/3",
+        _ => "HTTP/1.1",
+    };
+    object.set("httpProtocol", protocol)?;
+    object.set(
+        "tlsVersion",
+        client.tls.as_ref().map_or("", |tls| tls.version),
+    )?;
+    Ok(object)
+}

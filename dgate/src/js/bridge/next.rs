@@ -1,0 +1,211 @@
+//! `ctx.next()`: a request handler sends a request through the rest of its route.
+//!
+//! In a `fetch` handler, the global `fetch` does the same with a request that is made from the client's, for the same host.
+
+use super::cf::CONNECTING_IP;
+use super::coding::narrow;
+use super::context::Context;
+use super::message::Received;
+use super::operation::{self, Answer};
+use super::request::{Replaced, Request};
+use super::validators::restore_if_match;
+use crate::js::engine::call::Call;
+use crate::js::engine::onward::Onward;
+use crate::js::engine::operation::{Outcome, throw_dom};
+use crate::js::engine::vm::Vm;
+use dgate_core::reply::{problem, respond_early};
+use dgate_core::{Error, Next, Response};
+use http::header::{CONTENT_TYPE, HeaderMap};
+use http::request::Parts;
+use parking_lot::MappedMutexGuard;
+use rquickjs::{Class, Ctx, Exception, Promise, Result};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The most calls by one handler, unless `limits.fetches` is higher.
+const CALLS: u32 = 50;
+
+/// The request head for `ctx.passThroughOnException()`, in the variables of the exchange.
+#[derive(Clone)]
+pub(crate) struct PassThrough {
+    /// The name of the module that has asked for it.
+    pub(crate) module: Arc<str>,
+    pub(crate) head: Parts,
+}
+
+fn onward<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexGuard<'a, Onward>> {
+    let found = parking_lot::MutexGuard::try_map(call.onward.lock(), Option::as_mut).ok();
+    found.ok_or_else(|| match call.closed.load(Relaxed) {
+        true => throw_dom(ctx, "AbortError", "the request has ended"),
+        false => Exception::throw_type(
+            ctx,
+            &format!("{what} is only possible in `fetch` and `requestHandler`"),
+        ),
+    })
+}
+
+/// The context of the `fetch` handler that passes this request on. `None` if the request is for the network.
+pub(crate) fn handler_of<'js>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    request: &Request<'js>,
+) -> Result<Option<Class<'js, Context<'js>>>> {
+    let Some(handled) = &request.handled else {
+        return Ok(None);
+    };
+    if !handled.is_for_host_of(&request.href()) {
+        return Ok(None);
+    }
+    let context = vm.contexts.borrow().get(handled.call).cloned();
+    let ended = || {
+        throw_dom(
+            ctx,
+            "AbortError",
+            "the request has ended: pass this work to `ctx.waitUntil`",
+        )
+    };
+    context
+        .as_ref()
+        .and_then(Class::from_object)
+        .map(Some)
+        .ok_or_else(ended)
+}
+
+/// Passes on a request to which JavaScript has no access, except to its signal.
+pub(crate) fn begin<'js>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    context: &Class<'js, Context<'js>>,
+    mut request: Request<'js>,
+) -> Result<Promise<'js>> {
+    operation::begin(ctx, vm, request.signal_if_any(), || {
+        let current = vm.call(ctx, "ctx.next")?;
+        let (call, given) = context.try_borrow_mut()?.passes_on(vm)?;
+        let next = count(ctx, &call)?;
+        let url = request.href();
+        let given = given.ok_or(rquickjs::Error::Unknown)?;
+        let sent = request.pass_on(ctx, vm, &*given.try_borrow()?)?;
+        let is_fetch = given.try_borrow()?.handled.is_some();
+        let mut request = made(&*onward(ctx, &call, "ctx.next")?, sent, is_fetch);
+        narrow(request.headers_mut());
+        restore_if_match(request.headers_mut());
+        if !request.method().is_idempotent() {
+            // The service must not get it twice.
+            call.exchange().vars().remove::<PassThrough>();
+        }
+        Ok((current, run(call, next, request, url)))
+    })
+}
+
+fn count(ctx: &Ctx<'_>, call: &Call) -> Result<Next> {
+    let (next, calls) = {
+        let mut onward = onward(ctx, call, "ctx.next")?;
+        let used = onward.used.get_or_insert_default();
+        used.calls += 1;
+        let calls = used.calls;
+        (onward.next.clone(), calls)
+    };
+    let limit = call.module.limits.fetches.max(CALLS);
+    if calls > limit {
+        let message = format!(
+            "ctx.next: this hook call has passed its request on {limit} times (limits.fetches)"
+        );
+        return Err(Exception::throw_type(ctx, &message));
+    }
+    Ok(next)
+}
+
+/// The request with what JavaScript cannot carry.
+fn made(onward: &Onward, sent: Replaced, is_fetch: bool) -> dgate_core::Request {
+    let mut request = dgate_core::Request::new(sent.body);
+    (*request.method_mut(), *request.uri_mut()) = (sent.method, sent.uri);
+    (*request.version_mut(), *request.headers_mut()) = (onward.version, sent.headers);
+    request.extensions_mut().clone_from(&onward.extensions);
+    if is_fetch {
+        restore_connecting_ip(onward, request.headers_mut());
+    }
+    request
+}
+
+fn restore_connecting_ip(onward: &Onward, headers: &mut HeaderMap) {
+    let sent = onward
+        .used
+        .as_ref()
+        .and_then(|used| used.connecting_ip.clone());
+    if let (Some(_), Some(sent)) = (headers.remove(CONNECTING_IP), sent) {
+        drop(headers.try_insert(CONNECTING_IP, sent));
+    }
+}
+
+/// The rest of the route may enter the same engine, so nothing of it runs before the first poll.
+async fn run(call: Arc<Call>, next: Next, request: dgate_core::Request, url: String) -> Outcome {
+    let (response, carried) = match next.run(request).await {
+        Ok(mut response) => {
+            let extensions = std::mem::take(response.extensions_mut());
+            (response, Ok(extensions))
+        }
+        Err(error) => {
+            let (error, exchange) = (Error::classify(error), call.exchange());
+            tracing::debug!(exchange.id = exchange.id(), module = &*call.module.name, %error, "ctx.next failed");
+            (problem(&error, exchange.id()), Err(error))
+        }
+    };
+    Received::fetched(&call.exchange(), &response);
+    if let Some(onward) = &mut *call.onward.lock() {
+        onward.used.get_or_insert_default().last = Some((response.status(), carried));
+    }
+    Outcome::Object(Box::new(Answer {
+        response,
+        url,
+        redirected: false,
+    }))
+}
+
+/// Gives the response of a handler the marks of the one that it has passed on. An error is then logged, and handled, as
+/// it is without the handler.
+pub(crate) fn restore(call: &Call, response: &mut Response) {
+    let last = call
+        .onward
+        .lock()
+        .as_mut()
+        .and_then(|onward| onward.used.as_mut()?.last.take());
+    let is_problem = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind == "application/problem+json");
+    *response.extensions_mut() = match last.filter(|(status, _)| *status == response.status()) {
+        Some((_, Ok(extensions))) => extensions,
+        Some((_, Err(error))) if is_problem => {
+            respond_early(&call.exchange(), error.into(), false)
+                .into_parts()
+                .0
+                .extensions
+        }
+        _ => return,
+    };
+}
+
+/// `ctx.passThroughOnException()`
+pub(super) fn pass_through<'js>(
+    ctx: &Ctx<'js>,
+    call: &Call,
+    given: Option<Class<'js, Request<'js>>>,
+) -> Result<()> {
+    let (Some(given), true) = (given, call.onward.lock().is_some()) else {
+        return Ok(());
+    };
+    let given = given.try_borrow()?;
+    let Some(sent) = given.head() else {
+        return Ok(());
+    };
+    let onward = onward(ctx, call, "ctx.passThroughOnException")?;
+    if sent.method.is_idempotent() || onward.used.as_ref().is_none_or(|used| used.calls == 0) {
+        let head = made(&onward, sent, given.handled.is_some()).into_parts().0;
+        let module = call.module.name.clone();
+        // The extensions contain the exchange, which would then never be dropped.
+        let mut kept = PassThrough { module, head };
+        kept.head.extensions.remove::<dgate_core::Exchange>();
+        call.exchange().vars().insert(kept);
+    }
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! What `fetch` and `ctx.next` share: an operation that a signal can abort, and that gives a `Response`.
+
+use super::class::instance;
+use super::response::Response;
+use crate::js::engine::call::Call;
+use crate::js::engine::operation::{IntoObject, Outcome};
+use crate::js::engine::vm::{Vm, vm};
+use rquickjs::{Class, Ctx, Object, Promise, Result, Value};
+use std::sync::Arc;
+
+/// The response to a `fetch`.
+pub(crate) struct Answer {
+    pub(crate) response: dgate_core::Response,
+    pub(crate) url: String,
+    pub(crate) redirected: bool,
+}
+
+impl IntoObject for Answer {
+    fn into_object<'js>(self: Box<Self>, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        let response = Response::fetched(self.response, self.url, self.redirected);
+        instance(&*vm(ctx)?, |known| &known.response, response).map(Class::into_value)
+    }
+}
+
+/// Starts the work that `prepare` returns, unless the signal is aborted already.
+pub(crate) fn begin<'js, F: Future<Output = Outcome> + Send + 'static>(
+    ctx: &Ctx<'js>,
+    vm: &Vm<'js>,
+    signal: Option<Value<'js>>,
+    prepare: impl FnOnce() -> Result<(Arc<Call>, F)>,
+) -> Result<Promise<'js>> {
+    let signal = signal.map(Object::from_value).transpose()?;
+    if let Some(signal) = &signal
+        && signal.get("aborted")?
+    {
+        return Err(ctx.throw(signal.get("reason")?));
+    }
+    let (call, work) = prepare()?;
+    let Some(signal) = signal else {
+        return Ok(vm.start(ctx, &call, work)?.1);
+    };
+    let (operation, answer) = vm.start_cancellable(ctx, &call, work)?;
+    let glue = vm.glue()?;
+    glue.abortable
+        .call::<_, ()>((signal, operation as f64, answer.clone()))?;
+    Ok(answer)
+}

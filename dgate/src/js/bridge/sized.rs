@@ -1,0 +1,50 @@
+//! Gives the body of a `FixedLengthStream` its length, so that it is sent with `Content-Length`.
+
+use crate::js::engine::channel::Received;
+use bytes::Bytes;
+use dgate_core::{Body, Error, ErrorKind};
+use http_body::{Frame, SizeHint};
+use rquickjs::{Object, Result, Symbol};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+/// The description of the symbol under which a stream has its length.
+const LENGTH: &str = "dgate.length";
+
+/// The body that receives the chunks of this stream.
+pub(super) fn body_of(stream: &Object<'_>, received: Received) -> Result<Body> {
+    let key = Symbol::new_global(stream.ctx().clone(), LENGTH)?;
+    Ok(match stream.get::<_, Option<u64>>(key)? {
+        Some(left) => Body::new(Exact { received, left }),
+        None => Body::new(received),
+    })
+}
+
+/// Checks the length again, because a module can set the symbol on any stream.
+struct Exact {
+    received: Received,
+    left: u64,
+}
+
+impl http_body::Body for Exact {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<std::result::Result<Frame<Bytes>, Error>>> {
+        let frame = ready!(Pin::new(&mut self.received).poll_frame(cx)).transpose()?;
+        let left = match frame.as_ref().and_then(Frame::data_ref) {
+            Some(data) => self.left.checked_sub(data.len() as u64),
+            None => (self.left == 0).then_some(0),
+        };
+        let wrong = "a stream does not have the length that it has declared";
+        self.left = left.ok_or_else(|| Error::new(ErrorKind::Module).with_cause(wrong))?;
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.left)
+    }
+}

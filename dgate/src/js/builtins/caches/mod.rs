@@ -1,0 +1,54 @@
+//! `caches`, the Cache API of Workers. Responses share the store of `dgate/cache` and its capacity, with keys of their
+//! own. The rules of HTTP are in TypeScript, and this file only stores bytes.
+
+use super::builtin::Builtin;
+use super::cache::{LARGEST, of, writable};
+use crate::js::engine::cache::Key;
+use crate::js::engine::raw;
+use crate::js::engine::text::Text;
+use aws_lc_rs::digest::{SHA256, digest};
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Object, Result, TypedArray, Value};
+use std::time::Duration;
+
+pub(super) const PARTS: &[Builtin] = &[
+    part!("caches/caches")
+        .natives(&[install])
+        .globals(&["caches", "Cache", "CacheStorage"]),
+    part!("caches/rules"),
+];
+
+fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("largest", LARGEST)?;
+    native.set("get", Func::from(get))?;
+    native.set("set", Func::from(set))?;
+    native.set("remove", Func::from(remove))
+}
+
+/// The text has a URL and the values of request headers, so it can be long and can contain credentials.
+fn key(text: &str) -> Key {
+    Key::Response(digest(&SHA256, text.as_bytes()).as_ref().into())
+}
+
+fn get(ctx: Ctx<'_>, Text(name): Text) -> Result<Option<TypedArray<'_, u8>>> {
+    let entry = of(&ctx, "caches")?.0.get(&key(&name));
+    entry
+        .map(|(bytes, _)| raw::bytes_array(&ctx, &bytes))
+        .transpose()
+}
+
+fn set<'js>(ctx: Ctx<'js>, Text(name): Text, bytes: Value<'js>, seconds: u32) -> Result<()> {
+    let cache = writable(&ctx, "caches")?;
+    let bytes = raw::copy_bytes(&bytes).unwrap_or_default();
+    let ttl = Duration::from_secs(seconds.into());
+    cache.0.insert(key(&name), (bytes.into(), Some(ttl)));
+    Ok(())
+}
+
+fn remove(ctx: Ctx<'_>, Text(name): Text) -> Result<bool> {
+    let (cache, key) = (writable(&ctx, "caches")?, key(&name));
+    // `remove` of the store can return an entry that has expired.
+    let found = cache.0.contains_key(&key);
+    cache.0.invalidate(&key);
+    Ok(found)
+}

@@ -1,0 +1,138 @@
+//! Compiles the built-in modules, once per process: the optional ones one by one, and the others together.
+
+use super::builtin::Builtin;
+use super::table::{all, find};
+use crate::js::engine::imports;
+use crate::js::engine::raw::{self, Bytecode};
+use dgate_typescript::{ImportKind, Language, Transpiled, transpile};
+use rquickjs::{CaughtError, Context, Module, Runtime};
+use std::borrow::Cow;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{LazyLock, OnceLock};
+
+/// What is known about a module so far.
+#[derive(Default)]
+struct Known {
+    code: OnceLock<Bytecode>,
+    names: OnceLock<Names>,
+}
+
+struct Names {
+    exports: BTreeSet<String>,
+    imports: Vec<&'static Builtin>,
+}
+
+fn known(module: &Builtin) -> &'static Known {
+    static KNOWN: LazyLock<HashMap<&str, Known>> = LazyLock::new(|| {
+        all()
+            .map(|module| (module.name, Known::default()))
+            .collect()
+    });
+    &KNOWN[module.name]
+}
+
+/// The bytecode of a module. A source that does not compile fails in the test of all built-in modules.
+pub(super) fn code(module: &'static Builtin) -> &'static Bytecode {
+    static BASE: OnceLock<()> = OnceLock::new();
+    let own = &known(module).code;
+    if !module.is_optional {
+        BASE.get_or_init(|| {
+            let base: Vec<_> = all().filter(|module| !module.is_optional).collect();
+            for (module, code) in base.iter().zip(compile(&base)) {
+                let _ = known(module).code.set(code);
+            }
+        });
+    }
+    own.get_or_init(|| compile(&[module]).swap_remove(0))
+}
+
+/// The names that a module exports.
+pub(super) fn exports(module: &'static Builtin) -> &'static BTreeSet<String> {
+    &names(module).exports
+}
+
+/// Compiles a module and all that it imports, so that no request has to wait for that.
+pub(super) fn prepare(module: &'static Builtin) {
+    if module.is_optional && known(module).code.get().is_none() {
+        code(module);
+        names(module).imports.iter().copied().for_each(prepare);
+    }
+}
+
+fn names(module: &'static Builtin) -> &'static Names {
+    let names = &known(module).names;
+    if names.get().is_none() {
+        transpiled(module);
+    }
+    names.wait()
+}
+
+/// Transpiles a module, and notes its imports and exports.
+fn transpiled(module: &'static Builtin) -> Transpiled {
+    let language = match is_typescript(module) {
+        true => Language::TypeScript,
+        false => Language::JavaScript,
+    };
+    let out = transpile(module.name, module.source, language)
+        .unwrap_or_else(|errors| panic!("the built-in {}:{}", module.file, errors[0]));
+    let mut own: BTreeSet<_> = out
+        .exports
+        .iter()
+        .map(|export| export.name.clone())
+        .collect();
+    let mut imports = Vec::new();
+    for import in &out.imports {
+        let Some(other) = find(&import.specifier) else {
+            continue;
+        };
+        if import.kind == ImportKind::Star {
+            own.extend(
+                exports(other)
+                    .iter()
+                    .filter(|name| *name != "default")
+                    .cloned(),
+            );
+        }
+        imports.push(other);
+    }
+    let _ = known(module).names.set(Names {
+        exports: own,
+        imports,
+    });
+    out
+}
+
+fn is_typescript(module: &Builtin) -> bool {
+    module.file.rsplit('.').next() == Some("ts")
+}
+
+fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
+    let compile = || {
+        let runtime = Runtime::new().map_err(|e| e.to_string())?;
+        // The engine checks imported names only when it links a module.
+        imports::set(
+            &runtime,
+            |_, name| Some(name.to_owned()),
+            |ctx, name| Some(Module::declare(ctx.clone(), name, "")),
+        );
+        let context = Context::full(&runtime).map_err(|e| e.to_string())?;
+        context.with(|ctx| {
+            let one = |module: &&'static Builtin| {
+                let text = match is_typescript(module) {
+                    true => Cow::Owned(transpiled(module).code),
+                    false => Cow::Borrowed(module.source),
+                };
+                match raw::compile(&ctx, module.name, &text, false) {
+                    Ok((_, code)) => Ok(code),
+                    Err(e) => Err(format!(
+                        "{}: {}",
+                        module.file,
+                        CaughtError::from_error(&ctx, e)
+                    )),
+                }
+            };
+            modules.iter().map(one).collect::<Result<_, String>>()
+        })
+    };
+    compile().unwrap_or_else(|error| panic!("the built-in {error}"))
+}

@@ -1,0 +1,200 @@
+//! AES keys, and their operations on whole messages: the modes of `modes.rs`, and key wrapping (RFC 3394).
+
+use super::algorithm::Fail;
+use super::modes::{Blocks, Cipher, Counter, Gcm, block};
+use super::secret::Secret;
+use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::cipher::{
+    AES_128, AES_192, AES_256, DecryptingKey, DecryptionContext, EncryptingKey, UnboundCipherKey,
+};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+
+pub(super) const FAILED: Fail = Fail::Operation("encryption failed");
+pub(super) const CHANGED: Fail = Fail::Operation("decryption failed");
+
+/// The initial value of AES-KW (RFC 3394, 2.2.3.1).
+const WRAPPED: [u8; 8] = [0xa6; 8];
+/// Maximum size of a wrapped key in bytes. The largest secret key fits, also as a JWK.
+const MAX_WRAPPED: usize = 2 * 1024 * 1024;
+
+/// The mode of operation, fixed at the import of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Cbc,
+    Ctr,
+    /// Only in `node:crypto`.
+    Ecb,
+    Gcm,
+    Kw,
+}
+
+/// The parameters of an encryption. Algorithms ignore those that they do not have.
+#[derive(Clone, Copy)]
+pub(super) struct Parameters<'a> {
+    /// The `iv`, or the first counter block of AES-CTR.
+    pub(super) iv: &'a [u8],
+    /// The additional data of AES-GCM, or the label of RSA-OAEP.
+    pub(super) extra: &'a [u8],
+    /// The length of the tag of AES-GCM, or of the counter of AES-CTR.
+    pub(super) bits: u32,
+}
+
+pub(super) struct Aes {
+    mode: Mode,
+    /// aws-lc's own AES-GCM, which is faster than [`Gcm`]. It needs an `iv` of 12 bytes and a tag of 16.
+    usual: Option<LessSafeKey>,
+    pub(super) secret: Secret,
+}
+
+impl Aes {
+    pub(super) fn new(mode: Mode, secret: Secret) -> Result<Self, Fail> {
+        let algorithm = match secret.bits() {
+            128 => &AES_128_GCM,
+            192 => &AES_192_GCM,
+            256 => &AES_256_GCM,
+            _ => return Err(Fail::Data("an AES key must have 128, 192 or 256 bits")),
+        };
+        let usual = (mode == Mode::Gcm).then(|| UnboundKey::new(algorithm, secret.bytes()));
+        let usual = usual
+            .transpose()
+            .map_err(|_| Fail::Data("not an AES key"))?;
+        Ok(Self {
+            mode,
+            usual: usual.map(LessSafeKey::new),
+            secret,
+        })
+    }
+
+    pub(super) fn unbound(&self) -> Result<UnboundCipherKey, Fail> {
+        let algorithm = match self.secret.bits() {
+            128 => &AES_128,
+            192 => &AES_192,
+            _ => &AES_256,
+        };
+        UnboundCipherKey::new(algorithm, self.secret.bytes()).map_err(|_| FAILED)
+    }
+
+    /// Starts a message that arrives in pieces. `bits` is the length of the counter of AES-CTR.
+    pub(super) fn start(&self, encrypt: bool, iv: &[u8], bits: u32) -> Result<Cipher, Fail> {
+        let first = |error| <[u8; 16]>::try_from(iv).map_err(|_| Fail::Operation(error));
+        Ok(match self.mode {
+            Mode::Cbc => {
+                let iv = first("the iv of AES-CBC must have 16 bytes")?;
+                Cipher::Blocks(Box::new(Blocks::new(self, encrypt, Some(iv))?))
+            }
+            Mode::Ecb => Cipher::Blocks(Box::new(Blocks::new(self, encrypt, None)?)),
+            Mode::Ctr => {
+                let counter = first("the counter of AES-CTR must have 16 bytes")?;
+                Cipher::Counter(Box::new(Counter::new(self, counter, bits)?))
+            }
+            Mode::Gcm => Cipher::Gcm(Box::new(Gcm::new(self, encrypt, iv)?)),
+            Mode::Kw => return Err(Fail::Operation("AES-KW only wraps keys")),
+        })
+    }
+
+    /// Returns the encrypted text. With AES-GCM, the tag follows it.
+    pub(super) fn encrypt(&self, with: Parameters<'_>, mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        if self.mode == Mode::Kw {
+            return self.wrap_key(text);
+        }
+        if let Some((key, nonce)) = self.usual(with) {
+            let sealed = key.seal_in_place_append_tag(nonce, Aad::from(with.extra), &mut text);
+            return sealed.map(|()| text).map_err(|_| FAILED);
+        }
+        let tag = self.tag_len(with)?;
+        let mut cipher = self.start(true, with.iv, with.bits)?;
+        cipher.authenticate(with.extra)?;
+        let mut text = cipher.update(text, true)?;
+        let last = cipher.finish(true, &[])?;
+        text.extend(last.iter().take(tag.unwrap_or(last.len())));
+        Ok(text)
+    }
+
+    pub(super) fn decrypt(&self, with: Parameters<'_>, mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        if self.mode == Mode::Kw {
+            return self.unwrap_key(text);
+        }
+        if let Some((key, nonce)) = self.usual(with) {
+            let opened = key.open_in_place(nonce, Aad::from(with.extra), &mut text);
+            let len = opened.map_err(|_| CHANGED)?.len();
+            text.truncate(len);
+            return Ok(text);
+        }
+        let end = text.len().checked_sub(self.tag_len(with)?.unwrap_or(0));
+        let tag = text.split_off(end.ok_or(CHANGED)?);
+        let mut cipher = self.start(false, with.iv, with.bits)?;
+        cipher.authenticate(with.extra)?;
+        let mut text = cipher.update(text, true)?;
+        text.extend(cipher.finish(true, &tag)?);
+        Ok(text)
+    }
+
+    fn usual(&self, with: Parameters<'_>) -> Option<(&LessSafeKey, Nonce)> {
+        let key = self.usual.as_ref().filter(|_| with.bits == 128)?;
+        Some((key, Nonce::try_assume_unique_for_key(with.iv).ok()?))
+    }
+
+    /// The length of the tag in bytes, if the mode has one.
+    fn tag_len(&self, with: Parameters<'_>) -> Result<Option<usize>, Fail> {
+        match (self.mode, with.bits) {
+            (Mode::Gcm, 32 | 64 | 96 | 104 | 112 | 120 | 128) => Ok(Some(with.bits as usize / 8)),
+            (Mode::Gcm, _) => Err(Fail::Operation(
+                "the tagLength of AES-GCM must be 32, 64, 96, 104, 112, 120 or 128",
+            )),
+            _ => Ok(None),
+        }
+    }
+
+    /// RFC 3394, 2.2.1. aws-lc-rs has no key wrapping with keys of 192 bits.
+    fn wrap_key(&self, mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        if !is_wrappable(text.len()) {
+            return Err(Fail::Operation(
+                "AES-KW wraps a multiple of 8 bytes, from 16 bytes to 2 MiB",
+            ));
+        }
+        let key = EncryptingKey::ecb(self.unbound()?).map_err(|_| FAILED)?;
+        let (mut check, mut step) = (u64::from_be_bytes(WRAPPED), 0);
+        for _ in 0..6 {
+            for part in text.as_chunks_mut::<8>().0 {
+                step += 1;
+                (check, *part) = halves(block(&key, joined(check, *part))?);
+                check ^= step;
+            }
+        }
+        Ok([&check.to_be_bytes()[..], &text].concat())
+    }
+
+    /// RFC 3394, 2.2.2.
+    fn unwrap_key(&self, mut text: Vec<u8>) -> Result<Vec<u8>, Fail> {
+        let parts = text.split_first_chunk_mut::<8>();
+        let (check, rest) = parts
+            .filter(|(_, rest)| is_wrappable(rest.len()))
+            .ok_or(CHANGED)?;
+        let key = DecryptingKey::ecb(self.unbound()?).map_err(|_| CHANGED)?;
+        let (mut check, mut step) = (u64::from_be_bytes(*check), rest.len() as u64 / 8 * 6);
+        for _ in 0..6 {
+            for part in rest.as_chunks_mut::<8>().0.iter_mut().rev() {
+                let mut both = joined(check ^ step, *part);
+                let done = key.decrypt(&mut both, DecryptionContext::None);
+                done.map_err(|_| CHANGED)?;
+                (check, *part) = halves(both);
+                step -= 1;
+            }
+        }
+        verify_slices_are_equal(&check.to_be_bytes(), &WRAPPED).map_err(|_| CHANGED)?;
+        Ok(rest.to_vec())
+    }
+}
+
+fn is_wrappable(len: usize) -> bool {
+    (16..=MAX_WRAPPED).contains(&len) && len.is_multiple_of(8)
+}
+
+fn joined(high: u64, low: [u8; 8]) -> [u8; 16] {
+    ((u128::from(high) << 64) | u128::from(u64::from_be_bytes(low))).to_be_bytes()
+}
+
+fn halves(block: [u8; 16]) -> (u64, [u8; 8]) {
+    let block = u128::from_be_bytes(block);
+    ((block >> 64) as u64, (block as u64).to_be_bytes())
+}

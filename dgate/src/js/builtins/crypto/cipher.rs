@@ -1,0 +1,77 @@
+//! The native object behind `createCipheriv` and `createDecipheriv` of `node:crypto` (`cipher.ts`).
+
+use super::algorithm::Fail;
+use super::key::CryptoKey;
+use super::modes::Cipher;
+use super::{Bytes, Material, charge};
+use crate::js::engine::raw::{self, Charge};
+use rquickjs::class::Trace;
+use rquickjs::{ArrayBuffer, Class, Ctx, JsLifetime, Result};
+
+const OVER: Fail = Fail::Operation("final was already called");
+
+/// An unfinished encryption or decryption.
+#[derive(Trace, JsLifetime)]
+#[rquickjs::class(rename = "Cipher")]
+pub(crate) struct Running {
+    #[qjs(skip_trace)]
+    cipher: Option<Cipher>,
+    #[qjs(skip_trace)]
+    _charge: Option<Charge>,
+}
+
+/// # Errors
+/// The key is not an AES key, or the `iv` does not fit its mode.
+pub(super) fn start<'js>(
+    ctx: Ctx<'js>,
+    key: Class<'js, Material>,
+    encrypt: bool,
+    iv: Bytes,
+) -> Result<Class<'js, Running>> {
+    let cipher = match &key.try_borrow()?.key {
+        CryptoKey::Aes(key) => key.start(encrypt, &iv.0, 128),
+        _ => Err(Fail::Operation("this key cannot encrypt")),
+    };
+    let running = Running {
+        cipher: Some(cipher.map_err(|fail| fail.throw(&ctx))?),
+        _charge: charge(&ctx, 0)?,
+    };
+    Class::instance(ctx, running)
+}
+
+/// See [`Cipher::authenticate`].
+pub(super) fn authenticate<'js>(
+    ctx: Ctx<'js>,
+    running: Class<'js, Running>,
+    data: Bytes,
+) -> Result<()> {
+    let mut running = running.try_borrow_mut()?;
+    let cipher = running.cipher.as_mut().ok_or(OVER);
+    let done = cipher.and_then(|cipher| cipher.authenticate(&data.0));
+    done.map_err(|fail| fail.throw(&ctx))
+}
+
+/// See [`Cipher::update`].
+pub(super) fn update<'js>(
+    ctx: Ctx<'js>,
+    running: Class<'js, Running>,
+    text: Bytes,
+    padded: bool,
+) -> Result<ArrayBuffer<'js>> {
+    let mut running = running.try_borrow_mut()?;
+    let cipher = running.cipher.as_mut().ok_or(OVER);
+    let text = cipher.and_then(|cipher| cipher.update(text.0, padded));
+    raw::buffer(&ctx, &text.map_err(|fail| fail.throw(&ctx))?)
+}
+
+/// See [`Cipher::finish`].
+pub(super) fn finish<'js>(
+    ctx: Ctx<'js>,
+    running: Class<'js, Running>,
+    padded: bool,
+    tag: Bytes,
+) -> Result<ArrayBuffer<'js>> {
+    let cipher = running.try_borrow_mut()?.cipher.take().ok_or(OVER);
+    let text = cipher.and_then(|cipher| cipher.finish(padded, &tag.0));
+    raw::buffer(&ctx, &text.map_err(|fail| fail.throw(&ctx))?)
+}

@@ -1,0 +1,130 @@
+// Hashes, HMACs and derived keys of `node:crypto`.
+import { secretOf } from "dgate:crypto/keys";
+import {
+  attempt,
+  callBack,
+  HASHES,
+  type Hasher,
+  hashIndex,
+  hashName,
+  input,
+  NONE,
+  native,
+  output,
+} from "dgate:crypto/native";
+import { Buffer } from "dgate:node/buffer";
+import { coded, needInteger } from "dgate:node/errors";
+
+const KEYED = ["md5", "sha224", ...HASHES].sort();
+
+export const getHashes = () => [...KEYED, "sha512-256", "sha3-256", "sha3-384", "sha3-512"].sort();
+
+class Digest {
+  #hasher: Hasher | undefined;
+
+  constructor(hasher: Hasher) {
+    this.#hasher = hasher;
+  }
+
+  protected get finished(): boolean {
+    return !this.#hasher;
+  }
+
+  protected state(): Hasher {
+    if (!this.#hasher) throw coded(Error, "ERR_CRYPTO_HASH_FINALIZED", "Digest already called");
+    return this.#hasher;
+  }
+
+  update(data: unknown, encoding?: string): this {
+    this.state().update(typeof data === "string" && !encoding ? data : input(data, "data", encoding));
+    return this;
+  }
+
+  digest(encoding?: string): Buffer | string {
+    const bytes = this.state().digest();
+    this.#hasher = undefined;
+    return output(bytes, encoding);
+  }
+}
+
+export class Hash extends Digest {
+  constructor(algorithm: string | Hash) {
+    const hasher =
+      algorithm instanceof Hash ? algorithm.state().copy() : native.startHash(hashName(algorithm, "algorithm"));
+    if (!hasher) throw new Error(`Digest method not supported: ${algorithm}. Use ${getHashes().join(", ")}`);
+    super(hasher);
+  }
+
+  copy(): Hash {
+    return new Hash(this);
+  }
+}
+
+export class Hmac extends Digest {
+  constructor(algorithm: string, key: unknown, options?: { encoding?: string }) {
+    const hasher = native.startHash(hashName(algorithm, "hmac"), secretOf(key, options?.encoding));
+    if (!hasher)
+      throw coded(TypeError, "ERR_CRYPTO_INVALID_DIGEST", `Invalid digest: ${algorithm}. Use ${KEYED.join(", ")}`);
+    super(hasher);
+  }
+
+  override digest(encoding?: string): Buffer | string {
+    return this.finished ? output(NONE, encoding) : super.digest(encoding);
+  }
+}
+
+export const createHash = (algorithm: string) => new Hash(algorithm);
+export const createHmac = (algorithm: string, key: unknown, options?: { encoding?: string }) =>
+  new Hmac(algorithm, key, options);
+export const hash = (algorithm: string, data: unknown, encoding = "hex") =>
+  new Hash(algorithm).update(data).digest(encoding);
+
+const MAX = 2 ** 31 - 1;
+
+function derive(secret: Uint8Array, run: (key: ReturnType<typeof native.importKey>) => ArrayBuffer): ArrayBuffer {
+  return attempt("ERR_CRYPTO_OPERATION_FAILED", () => run(native.importKey("HKDF", 0, "raw", secret)));
+}
+
+export function pbkdf2Sync(
+  password: unknown,
+  salt: unknown,
+  iterations: number,
+  keylen: number,
+  digest: string,
+): Buffer {
+  const [index, salted] = [hashIndex(digest, "digest"), input(salt, "salt")];
+  needInteger(iterations, "iterations", 1, MAX);
+  needInteger(keylen, "keylen", 0, MAX);
+  return Buffer.from(
+    derive(input(password, "password"), (key) => native.pbkdf2(key, index, salted, iterations, keylen)),
+  );
+}
+
+export function pbkdf2(
+  password: unknown,
+  salt: unknown,
+  iterations: number,
+  keylen: number,
+  digest: string,
+  callback: unknown,
+): void {
+  callBack(callback, () => [pbkdf2Sync(password, salt, iterations, keylen, digest)]);
+}
+
+/** Returns an `ArrayBuffer`, as in Node. */
+export function hkdfSync(digest: string, ikm: unknown, salt: unknown, info: unknown, keylen: number): ArrayBuffer {
+  const index = hashIndex(digest, "digest");
+  needInteger(keylen, "length", 0, MAX);
+  return derive(secretOf(ikm), (key) => native.hkdf(key, index, input(salt, "salt"), input(info, "info"), keylen));
+}
+
+export function hkdf(
+  digest: string,
+  ikm: unknown,
+  salt: unknown,
+  info: unknown,
+  keylen: number,
+  callback: unknown,
+): void {
+  callBack(callback, () => [hkdfSync(digest, ikm, salt, info, keylen)]);
+}

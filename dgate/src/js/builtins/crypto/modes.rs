@@ -1,0 +1,344 @@
+//! The modes of AES for a message that arrives in pieces: ECB, CBC, CTR (NIST SP 800-38A) and GCM (SP 800-38D).
+//!
+//! aws-lc encrypts the blocks. This file adds what aws-lc-rs does not offer: counters that are shorter than a block,
+//! optional padding, and GCM in pieces, with any length of `iv` and tag.
+
+use super::aes::{Aes, CHANGED, FAILED};
+use super::algorithm::Fail;
+use aws_lc_rs::cipher::{DecryptingKey, DecryptionContext, EncryptingKey, EncryptionContext};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use ghash::GHash;
+use ghash::universal_hash::UniversalHash;
+
+const BLOCK: usize = 16;
+type Block = [u8; BLOCK];
+
+/// An unfinished encryption or decryption.
+pub(super) enum Cipher {
+    Blocks(Box<Blocks>),
+    Counter(Box<Counter>),
+    Gcm(Box<Gcm>),
+}
+
+impl Cipher {
+    /// Adds additional data for GCM. Other modes ignore it.
+    pub(super) fn authenticate(&mut self, data: &[u8]) -> Result<(), Fail> {
+        match self {
+            Self::Gcm(gcm) => gcm.authenticate(data),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns as much of the result as is known. `padded` selects the padding of PKCS#7 for ECB and CBC.
+    pub(super) fn update(&mut self, mut text: Vec<u8>, padded: bool) -> Result<Vec<u8>, Fail> {
+        match self {
+            Self::Blocks(blocks) => return blocks.update(text, padded),
+            Self::Counter(counter) => counter.apply(&mut text)?,
+            Self::Gcm(gcm) => gcm.update(&mut text)?,
+        }
+        Ok(text)
+    }
+
+    /// Returns the rest of the result. GCM returns its tag after encrypting, and checks `tag` after decrypting.
+    pub(super) fn finish(self, padded: bool, tag: &[u8]) -> Result<Vec<u8>, Fail> {
+        match self {
+            Self::Blocks(blocks) => blocks.finish(padded),
+            Self::Counter(_) => Ok(Vec::new()),
+            Self::Gcm(gcm) => gcm.finish(tag),
+        }
+    }
+}
+
+/// Encrypts one block with a key for ECB.
+pub(super) fn block(key: &EncryptingKey, mut block: Block) -> Result<Block, Fail> {
+    let done = key.less_safe_encrypt(&mut block, EncryptionContext::None);
+    done.map(|_| block).map_err(|_| FAILED)
+}
+
+enum Direction {
+    Encrypt(EncryptingKey),
+    Decrypt(DecryptingKey),
+}
+
+/// CBC, or ECB if there is no `iv`.
+pub(super) struct Blocks {
+    key: Direction,
+    iv: Option<Block>,
+    /// The input that waits for more: at most a block.
+    rest: Vec<u8>,
+}
+
+impl Blocks {
+    pub(super) fn new(aes: &Aes, encrypt: bool, iv: Option<Block>) -> Result<Self, Fail> {
+        let key = aes.unbound()?;
+        let key = match (encrypt, iv.is_some()) {
+            (true, true) => EncryptingKey::cbc(key).map(Direction::Encrypt),
+            (true, false) => EncryptingKey::ecb(key).map(Direction::Encrypt),
+            (false, true) => DecryptingKey::cbc(key).map(Direction::Decrypt),
+            (false, false) => DecryptingKey::ecb(key).map(Direction::Decrypt),
+        };
+        Ok(Self {
+            key: key.map_err(|_| FAILED)?,
+            iv,
+            rest: Vec::new(),
+        })
+    }
+
+    fn update(&mut self, mut text: Vec<u8>, padded: bool) -> Result<Vec<u8>, Fail> {
+        if !self.rest.is_empty() {
+            text = [&self.rest[..], &text].concat();
+        }
+        // The last block of an encrypted text contains the padding.
+        let held = usize::from(padded && matches!(self.key, Direction::Decrypt(_)));
+        self.rest = text.split_off(text.len().saturating_sub(held) / BLOCK * BLOCK);
+        self.apply(&mut text)?;
+        Ok(text)
+    }
+
+    fn apply(&mut self, text: &mut [u8]) -> Result<(), Fail> {
+        let Some(&input) = text.last_chunk::<BLOCK>() else {
+            return Ok(());
+        };
+        let context = match self.iv {
+            Some(iv) => EncryptionContext::Iv128(iv.into()),
+            None => EncryptionContext::None,
+        };
+        let encrypted = match &self.key {
+            Direction::Encrypt(key) => {
+                key.less_safe_encrypt(text, context).map_err(|_| FAILED)?;
+                text.last_chunk::<BLOCK>().copied()
+            }
+            Direction::Decrypt(key) => {
+                let context = DecryptionContext::from(context);
+                key.decrypt(text, context).map_err(|_| CHANGED)?;
+                Some(input)
+            }
+        };
+        self.iv = self.iv.and(encrypted);
+        Ok(())
+    }
+
+    fn finish(mut self, padded: bool) -> Result<Vec<u8>, Fail> {
+        let mut text = std::mem::take(&mut self.rest);
+        let encrypt = matches!(self.key, Direction::Encrypt(_));
+        if encrypt && padded {
+            text.resize(BLOCK, (BLOCK - text.len()) as u8);
+        }
+        if text.len() != BLOCK && (padded || !text.is_empty()) {
+            return Err(Fail::Operation(
+                "the length of the data is not a multiple of 16 bytes",
+            ));
+        }
+        self.apply(&mut text)?;
+        if !encrypt && padded {
+            let count = text[BLOCK - 1];
+            // Every byte is read, so that the time does not tell which one is wrong.
+            let wrong = (1..=BLOCK as u8)
+                .zip(text.iter().rev())
+                .fold((count == 0) | (count > BLOCK as u8), |wrong, (at, byte)| {
+                    wrong | ((at <= count) & (*byte != count))
+                });
+            if wrong {
+                return Err(CHANGED);
+            }
+            text.truncate(BLOCK - usize::from(count));
+        }
+        Ok(text)
+    }
+}
+
+/// CTR. Only the last bits of the counter block count, and they wrap around to 0.
+pub(super) struct Counter {
+    key: EncryptingKey,
+    next: u128,
+    /// The bits that count.
+    mask: u128,
+    /// The number of blocks after which the key stream would repeat.
+    left: u128,
+    /// The last block of the key stream, and how many of its bytes are used.
+    stream: Block,
+    used: usize,
+}
+
+impl Counter {
+    pub(super) fn new(aes: &Aes, first: Block, bits: u32) -> Result<Self, Fail> {
+        if !(1..=128).contains(&bits) {
+            return Err(Fail::Operation(
+                "the length of the counter of AES-CTR must be 1 to 128 bits",
+            ));
+        }
+        let mask = u128::MAX >> (128 - bits);
+        Ok(Self {
+            key: EncryptingKey::ctr(aes.unbound()?).map_err(|_| FAILED)?,
+            next: u128::from_be_bytes(first),
+            mask,
+            left: mask.saturating_add(1),
+            stream: [0; BLOCK],
+            used: BLOCK,
+        })
+    }
+
+    fn apply(&mut self, text: &mut [u8]) -> Result<(), Fail> {
+        let (head, text) = text.split_at_mut(text.len().min(BLOCK - self.used));
+        self.apply_stream(head);
+        let (whole, tail) = text.split_at_mut(text.len() / BLOCK * BLOCK);
+        self.apply_blocks(whole)?;
+        if !tail.is_empty() {
+            let mut stream = [0; BLOCK];
+            self.apply_blocks(&mut stream)?;
+            (self.stream, self.used) = (stream, 0);
+            self.apply_stream(tail);
+        }
+        Ok(())
+    }
+
+    fn apply_stream(&mut self, text: &mut [u8]) {
+        for (byte, key) in text.iter_mut().zip(&self.stream[self.used..]) {
+            *byte ^= key;
+        }
+        self.used += text.len();
+    }
+
+    fn apply_blocks(&mut self, mut text: &mut [u8]) -> Result<(), Fail> {
+        let left = self.left.checked_sub((text.len() / BLOCK) as u128);
+        self.left = left.ok_or(Fail::Operation(
+            "the data is too long for the counter: use a greater length",
+        ))?;
+        while !text.is_empty() {
+            // aws-lc carries into the other bits, so it stops where the counter wraps around.
+            let room = (self.mask - (self.next & self.mask)).saturating_add(1);
+            let count = room.min((text.len() / BLOCK) as u128);
+            let (now, later) = text.split_at_mut(count as usize * BLOCK);
+            let context = EncryptionContext::Iv128(self.next.to_be_bytes().into());
+            let done = self.key.less_safe_encrypt(now, context);
+            done.map_err(|_| FAILED)?;
+            self.next = (self.next & !self.mask) | (self.next.wrapping_add(count) & self.mask);
+            text = later;
+        }
+        Ok(())
+    }
+}
+
+/// GHASH over two texts, each padded to whole blocks, and their lengths.
+struct Authenticator {
+    hash: GHash,
+    /// The input that waits for a whole block.
+    rest: Vec<u8>,
+    first: u64,
+    /// `None` until the second text starts.
+    second: Option<u64>,
+}
+
+impl Authenticator {
+    fn new(key: Block) -> Self {
+        Self {
+            hash: GHash::new(&key.into()),
+            rest: Vec::new(),
+            first: 0,
+            second: None,
+        }
+    }
+
+    fn add(&mut self, data: &[u8]) {
+        let missing = (BLOCK - self.rest.len()) % BLOCK;
+        let (head, data) = data.split_at(missing.min(data.len()));
+        self.rest.extend_from_slice(head);
+        if self.rest.len() == BLOCK {
+            self.pad();
+        }
+        let (whole, tail) = data.split_at(data.len() / BLOCK * BLOCK);
+        self.hash.update_padded(whole);
+        self.rest.extend_from_slice(tail);
+    }
+
+    fn pad(&mut self) {
+        self.hash.update_padded(&self.rest);
+        self.rest.clear();
+    }
+
+    fn add_second(&mut self, data: &[u8]) {
+        if self.second.is_none() {
+            self.pad();
+        }
+        *self.second.get_or_insert(0) += data.len() as u64;
+        self.add(data);
+    }
+
+    fn finish(mut self) -> Block {
+        self.pad();
+        let bytes = (u128::from(self.first) << 64) | u128::from(self.second.unwrap_or(0));
+        self.hash.update_padded(&(bytes * 8).to_be_bytes());
+        self.hash.finalize().into()
+    }
+}
+
+/// GCM.
+pub(super) struct Gcm {
+    encrypt: bool,
+    counter: Counter,
+    authenticator: Authenticator,
+    /// The first block of the key stream, which encrypts the tag.
+    mask: Block,
+}
+
+impl Gcm {
+    pub(super) fn new(aes: &Aes, encrypt: bool, iv: &[u8]) -> Result<Self, Fail> {
+        let ecb = EncryptingKey::ecb(aes.unbound()?).map_err(|_| FAILED)?;
+        let key = block(&ecb, [0; BLOCK])?;
+        let first = match iv.len() {
+            0 => return Err(Fail::Operation("the iv of AES-GCM must not be empty")),
+            12 => {
+                let mut first = 1u128.to_be_bytes();
+                first[..12].copy_from_slice(iv);
+                first
+            }
+            _ => {
+                let mut authenticator = Authenticator::new(key);
+                authenticator.add_second(iv);
+                authenticator.finish()
+            }
+        };
+        let (mut counter, mut mask) = (Counter::new(aes, first, 32)?, [0; BLOCK]);
+        counter.apply(&mut mask)?;
+        Ok(Self {
+            encrypt,
+            counter,
+            authenticator: Authenticator::new(key),
+            mask,
+        })
+    }
+
+    fn authenticate(&mut self, data: &[u8]) -> Result<(), Fail> {
+        if self.authenticator.second.is_some() {
+            return Err(Fail::Operation(
+                "additional data must be set before the first update",
+            ));
+        }
+        self.authenticator.first += data.len() as u64;
+        self.authenticator.add(data);
+        Ok(())
+    }
+
+    fn update(&mut self, text: &mut [u8]) -> Result<(), Fail> {
+        if !self.encrypt {
+            self.authenticator.add_second(text);
+        }
+        self.counter.apply(text)?;
+        if self.encrypt {
+            self.authenticator.add_second(text);
+        }
+        Ok(())
+    }
+
+    fn finish(self, given: &[u8]) -> Result<Vec<u8>, Fail> {
+        let hash = u128::from_ne_bytes(self.authenticator.finish());
+        let tag = (hash ^ u128::from_ne_bytes(self.mask)).to_ne_bytes();
+        if self.encrypt {
+            return Ok(tag.to_vec());
+        }
+        // An empty tag would always match.
+        let tag = tag.get(..given.len()).filter(|tag| tag.len() >= 4);
+        verify_slices_are_equal(tag.ok_or(CHANGED)?, given).map_err(|_| CHANGED)?;
+        Ok(Vec::new())
+    }
+}

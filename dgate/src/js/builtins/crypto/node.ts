@@ -1,0 +1,102 @@
+// `node:crypto`: random values, and the exports of the other files in this folder.
+import * as ciphers from "dgate:crypto/cipher";
+import * as hashes from "dgate:crypto/hash";
+import {
+  createPrivateKey,
+  createPublicKey,
+  createSecretKey,
+  generateKeyPair,
+  generateKeyPairSync,
+  getCurves,
+  KeyObject,
+} from "dgate:crypto/keys";
+import { callBack, native, viewOf } from "dgate:crypto/native";
+import * as signatures from "dgate:crypto/sign";
+import { load } from "dgate:idl";
+import { Buffer, kMaxLength } from "dgate:node/buffer";
+import { coded, needInteger, needNumber } from "dgate:node/errors";
+import { crypto } from "dgate:webcrypto";
+
+export const { Cipheriv, Decipheriv, createCipheriv, createDecipheriv, getCiphers } = ciphers;
+export const { Hash, Hmac, createHash, createHmac, getHashes, hash, hkdf, hkdfSync, pbkdf2, pbkdf2Sync } = hashes;
+export const { Sign, Verify, constants, createSign, createVerify, privateDecrypt, publicEncrypt, sign, verify } =
+  signatures;
+export {
+  createPrivateKey,
+  createPublicKey,
+  createSecretKey,
+  generateKeyPair,
+  generateKeyPairSync,
+  getCurves,
+  KeyObject,
+};
+
+export const webcrypto: Crypto = crypto;
+export const { subtle } = webcrypto;
+export const { randomUUID } = native;
+export const getRandomValues = <T extends ArrayBufferView>(array: T): T => webcrypto.getRandomValues(array);
+export const getFips = () => 0;
+
+/** The number of random bytes per native call. */
+const STEP = 65536;
+
+export function randomFillSync<T>(buffer: T, offset = 0, size?: number): T {
+  const bytes = viewOf(buffer, "buf");
+  const unit = (buffer as Uint8Array).BYTES_PER_ELEMENT ?? 1;
+  needInteger(offset, "offset", 0, bytes.length / unit);
+  const room = bytes.length / unit - offset;
+  const count = size ?? room;
+  needInteger(count, "size", 0, room);
+  const end = (offset + count) * unit;
+  for (let at = offset * unit; at < end; at += STEP) bytes.set(native.randomBytes(Math.min(STEP, end - at)), at);
+  return buffer;
+}
+
+export function randomFill(buffer: unknown, ...rest: unknown[]): void {
+  callBack(rest.pop(), () => [randomFillSync(buffer, ...(rest as number[]))]);
+}
+
+export function randomBytes(size: number, callback?: unknown): Buffer | undefined {
+  needNumber(size, "size");
+  needInteger(Math.floor(size), "size", 0, kMaxLength);
+  const run = () => randomFillSync(Buffer.alloc(Math.floor(size)));
+  if (callback === undefined) return run();
+  callBack(callback, () => [run()]);
+}
+
+export function randomInt(...given: unknown[]): number | undefined {
+  const callback = typeof given[1] === "function" ? given.pop() : given[2];
+  const run = () =>
+    load<{ randomInt(min: unknown, max: unknown): number }>("dgate/crypto").randomInt(given[0], given[1]);
+  if (callback === undefined) return run();
+  callBack(callback, () => [run()]);
+}
+
+export function timingSafeEqual(a: unknown, b: unknown): boolean {
+  const [first, second] = [viewOf(a, "buf1"), viewOf(b, "buf2")];
+  if (first.length === second.length) return native.timingSafeEqual(first, second);
+  throw coded(RangeError, "ERR_CRYPTO_TIMING_SAFE_EQUAL_LENGTH", "Input buffers must have the same byte length");
+}
+
+export default {
+  ...ciphers,
+  ...hashes,
+  ...signatures,
+  createPrivateKey,
+  createPublicKey,
+  createSecretKey,
+  generateKeyPair,
+  generateKeyPairSync,
+  getCurves,
+  getFips,
+  getRandomValues,
+  KeyObject,
+  randomBytes,
+  randomFill,
+  randomFillSync,
+  randomInt,
+  randomUUID,
+  subtle,
+  timingSafeEqual,
+  webcrypto,
+};

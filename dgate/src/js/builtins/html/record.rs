@@ -1,0 +1,186 @@
+//! The first parser of a document. It changes nothing, and describes each call of a handler as a JSON array for
+//! `tokens.ts`, such as `["text", 0, "hello", false]`.
+
+use super::rewrite::{Handler, Plan};
+use crate::js::engine::clock::Clock;
+use lol_html::errors::RewritingError;
+use lol_html::html_content::{Comment, Doctype, DocumentEnd, EndTag, SourceLocation, TextChunk};
+use lol_html::send::{Element, HtmlRewriter};
+use lol_html::{HandlerResult, OutputSink};
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Maximum size of the records for one piece of input.
+const LARGEST: usize = 16 * 1024 * 1024;
+
+/// Counts the calls of handlers, and ends the parser when the `cpu` limit is over.
+pub(super) struct Counter {
+    pub(super) calls: u64,
+    clock: Arc<Clock>,
+}
+
+impl Counter {
+    pub(super) fn new(clock: Arc<Clock>) -> Self {
+        Self { calls: 0, clock }
+    }
+
+    /// Returns the number of this call, from 0.
+    pub(super) fn count(&mut self) -> Result<u64, &'static str> {
+        self.calls += 1;
+        if self.calls.is_multiple_of(256) {
+            self.check()?;
+        }
+        Ok(self.calls - 1)
+    }
+
+    pub(super) fn check(&self) -> Result<(), &'static str> {
+        match self.clock.over() {
+            true => Err("the module exceeded `limits.cpu`"),
+            false => Ok(()),
+        }
+    }
+}
+
+struct Log {
+    counter: Counter,
+    /// The records, each after a comma.
+    json: Vec<u8>,
+    /// The place of the last token in the document, and the last rule that has got it.
+    last: Option<(Range<usize>, usize)>,
+    /// Whether the parser had output.
+    passed: bool,
+}
+
+#[derive(Clone)]
+struct Shared(Arc<Mutex<Log>>);
+
+impl Shared {
+    /// Adds a record, and returns the number of the call.
+    fn add(&self, record: &impl Serialize) -> Result<u64, &'static str> {
+        let mut log = self.0.lock();
+        log.json.push(b',');
+        if serde_json::to_writer(&mut log.json, record).is_err() || log.json.len() > LARGEST {
+            return Err("too many handlers match: use fewer selectors");
+        }
+        log.counter.count()
+    }
+
+    /// Adds the record of a token. Further rules for the same token must see the edits of the earlier ones, so they get
+    /// the record `again`.
+    fn token<R: Serialize>(
+        &self,
+        rule: usize,
+        place: &SourceLocation,
+        record: impl FnOnce() -> R,
+    ) -> Result<u64, &'static str> {
+        let last = self.0.lock().last.replace((place.bytes(), rule));
+        match last.is_some_and(|(bytes, earlier)| bytes == place.bytes() && earlier < rule) {
+            true => self.add(&("again", rule)),
+            false => self.add(&record()),
+        }
+    }
+}
+
+impl Handler for Shared {
+    fn element(&self, rule: usize, element: &mut Element<'_, '_>) -> HandlerResult {
+        let place = element.source_location();
+        let call = self.token(rule, &place, || {
+            let attributes = element.attributes().iter();
+            let attributes: Vec<_> = attributes.map(|one| (one.name(), one.value())).collect();
+            (
+                "element",
+                rule,
+                element.tag_name(),
+                attributes,
+                element.namespace_uri(),
+                element.can_have_content(),
+                place.bytes().start,
+            )
+        })?;
+        // It is not known yet whether the handler will call `onEndTag`.
+        if let Some(handlers) = element.end_tag_handlers() {
+            let log = self.clone();
+            handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
+                log.add(&("endTag", call, tag.name()))?;
+                Ok(())
+            }));
+        }
+        Ok(())
+    }
+
+    fn text(&self, rule: usize, text: &mut TextChunk<'_>) -> HandlerResult {
+        let record = ("text", rule, text.as_str(), text.last_in_text_node());
+        self.token(rule, &text.source_location(), || record)?;
+        Ok(())
+    }
+
+    fn comment(&self, rule: usize, comment: &mut Comment<'_>) -> HandlerResult {
+        self.token(rule, &comment.source_location(), || {
+            ("comments", rule, comment.text())
+        })?;
+        Ok(())
+    }
+
+    fn doctype(&self, rule: usize, doctype: &mut Doctype<'_>) -> HandlerResult {
+        self.add(&(
+            "doctype",
+            rule,
+            doctype.name(),
+            doctype.public_id(),
+            doctype.system_id(),
+        ))?;
+        Ok(())
+    }
+
+    fn end(&self, rule: usize, _: &mut DocumentEnd<'_>) -> HandlerResult {
+        self.add(&("end", rule))?;
+        Ok(())
+    }
+}
+
+impl OutputSink for Shared {
+    fn handle_chunk(&mut self, _: &[u8]) {
+        self.0.lock().passed = true;
+    }
+}
+
+pub(super) struct Recorder {
+    parser: Option<HtmlRewriter<'static, Shared>>,
+    log: Shared,
+}
+
+impl Recorder {
+    pub(super) fn new(plan: &Plan, clock: Arc<Clock>) -> Self {
+        let log = Shared(Arc::new(Mutex::new(Log {
+            counter: Counter::new(clock),
+            json: Vec::new(),
+            last: None,
+            passed: false,
+        })));
+        let parser = Some(HtmlRewriter::new(plan.settings(&log), log.clone()));
+        Self { parser, log }
+    }
+
+    /// Parses input, or the end for `None`. Returns the records as a JSON array, and whether a token was completed.
+    pub(super) fn write(&mut self, input: Option<&[u8]>) -> Result<(String, bool), RewritingError> {
+        match (input, self.parser.take()) {
+            (Some(input), Some(parser)) => self.parser.insert(parser).write(input)?,
+            (None, Some(parser)) => parser.end()?,
+            (_, None) => {}
+        }
+        let mut log = self.log.0.lock();
+        let json = std::mem::take(&mut log.json);
+        let records = String::from_utf8_lossy(json.get(1..).unwrap_or_default());
+        Ok((format!("[{records}]"), std::mem::take(&mut log.passed)))
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.parser.is_none()
+    }
+
+    pub(super) fn calls(&self) -> u64 {
+        self.log.0.lock().counter.calls
+    }
+}

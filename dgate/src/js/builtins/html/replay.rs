@@ -1,0 +1,209 @@
+//! The second parser of a document. It makes the same calls as the first one, applies the edits that JavaScript has
+//! noted for each call, and writes the output.
+
+use super::record::Counter;
+use super::rewrite::{Handler, Plan};
+use crate::js::engine::clock::Clock;
+use lol_html::errors::RewritingError;
+use lol_html::html_content::{Comment, ContentType, Doctype, DocumentEnd, EndTag, TextChunk};
+use lol_html::send::{Element, HtmlRewriter};
+use lol_html::{HandlerResult, OutputSink};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The number of the call, and what its handler has done. The last field is the value of an attribute, or `"html"` for
+/// content that is not escaped.
+#[derive(Deserialize)]
+pub(super) struct Edit(u64, Action, String, String);
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Action {
+    Before,
+    After,
+    Prepend,
+    Append,
+    Replace,
+    SetInnerContent,
+    Remove,
+    RemoveAndKeepContent,
+    SetAttribute,
+    RemoveAttribute,
+    /// Sets the name of a tag, or the text of a comment.
+    Set,
+}
+
+struct State {
+    counter: Counter,
+    /// In the order of the calls.
+    edits: VecDeque<Edit>,
+    output: Vec<u8>,
+}
+
+#[derive(Clone)]
+struct Shared(Arc<Mutex<State>>);
+
+impl Shared {
+    /// Counts a call, and applies its edits.
+    fn apply(&self, mut edit: impl FnMut(Action, &str, &str) -> HandlerResult) -> HandlerResult {
+        let call = self.0.lock().counter.count()?;
+        // An edit can write output, so the lock is not held meanwhile.
+        while let Some(Edit(_, action, text, detail)) = self.next_of(call)? {
+            edit(action, &text, &detail)?;
+        }
+        Ok(())
+    }
+
+    fn next_of(&self, call: u64) -> Result<Option<Edit>, &'static str> {
+        let mut state = self.0.lock();
+        if state.edits.front().is_none_or(|edit| edit.0 != call) {
+            return Ok(None);
+        }
+        if state.edits.len().is_multiple_of(64) {
+            state.counter.check()?;
+        }
+        Ok(state.edits.pop_front())
+    }
+}
+
+fn kind(detail: &str) -> ContentType {
+    match detail {
+        "html" => ContentType::Html,
+        _ => ContentType::Text,
+    }
+}
+
+/// The edits that most tokens have. `lol_html` has no trait for them.
+macro_rules! common {
+    ($token:ident, $action:ident, $text:ident, $detail:ident) => {
+        match $action {
+            Action::Before => $token.before($text, kind($detail)),
+            Action::After => $token.after($text, kind($detail)),
+            Action::Replace => $token.replace($text, kind($detail)),
+            Action::Remove => $token.remove(),
+            _ => {}
+        }
+    };
+}
+
+impl Handler for Shared {
+    fn element(&self, _: usize, element: &mut Element<'_, '_>) -> HandlerResult {
+        self.apply(|action, text, detail| {
+            match action {
+                Action::Prepend => element.prepend(text, kind(detail)),
+                Action::Append => element.append(text, kind(detail)),
+                Action::SetInnerContent => element.set_inner_content(text, kind(detail)),
+                Action::RemoveAndKeepContent => element.remove_and_keep_content(),
+                Action::SetAttribute => element.set_attribute(text, detail)?,
+                Action::RemoveAttribute => element.remove_attribute(text),
+                Action::Set => element.set_tag_name(text)?,
+                _ => common!(element, action, text, detail),
+            }
+            Ok(())
+        })?;
+        if let Some(handlers) = element.end_tag_handlers() {
+            let state = self.clone();
+            handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
+                state.apply(|action, text, detail| {
+                    match action {
+                        Action::Set => tag.set_name(text),
+                        _ => common!(tag, action, text, detail),
+                    }
+                    Ok(())
+                })
+            }));
+        }
+        Ok(())
+    }
+
+    fn text(&self, _: usize, chunk: &mut TextChunk<'_>) -> HandlerResult {
+        self.apply(|action, text, detail| {
+            common!(chunk, action, text, detail);
+            Ok(())
+        })
+    }
+
+    fn comment(&self, _: usize, comment: &mut Comment<'_>) -> HandlerResult {
+        self.apply(|action, text, detail| {
+            match action {
+                Action::Set => comment.set_text(text)?,
+                _ => common!(comment, action, text, detail),
+            }
+            Ok(())
+        })
+    }
+
+    fn doctype(&self, _: usize, _: &mut Doctype<'_>) -> HandlerResult {
+        self.apply(|_, _, _| Ok(()))
+    }
+
+    fn end(&self, _: usize, end: &mut DocumentEnd<'_>) -> HandlerResult {
+        self.apply(|_, text, detail| {
+            end.append(text, kind(detail));
+            Ok(())
+        })
+    }
+}
+
+impl OutputSink for Shared {
+    fn handle_chunk(&mut self, chunk: &[u8]) {
+        self.0.lock().output.extend_from_slice(chunk);
+    }
+}
+
+pub(super) struct Replayer {
+    parser: Option<HtmlRewriter<'static, Shared>>,
+    state: Shared,
+    /// The input that only the first parser has seen, and its position in the document.
+    input: Vec<u8>,
+    position: usize,
+}
+
+impl Replayer {
+    pub(super) fn new(plan: &Plan, clock: Arc<Clock>) -> Self {
+        let state = Shared(Arc::new(Mutex::new(State {
+            counter: Counter::new(clock),
+            edits: VecDeque::new(),
+            output: Vec::new(),
+        })));
+        Self {
+            parser: Some(HtmlRewriter::new(plan.settings(&state), state.clone())),
+            state,
+            input: Vec::new(),
+            position: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, input: &[u8]) {
+        self.input.extend_from_slice(input);
+    }
+
+    /// Parses the added input, and returns the output. `until` must be the position of a start tag: a cut at another
+    /// place would give other text chunks than those that the first parser has recorded.
+    pub(super) fn write(
+        &mut self,
+        edits: Vec<Edit>,
+        until: Option<usize>,
+        ends: bool,
+    ) -> Result<Vec<u8>, RewritingError> {
+        self.state.0.lock().edits.extend(edits);
+        let length = until.map_or(usize::MAX, |until| until.saturating_sub(self.position));
+        let input: Vec<u8> = self.input.drain(..length.min(self.input.len())).collect();
+        self.position += input.len();
+        if let Some(parser) = self.parser.as_mut().filter(|_| !input.is_empty()) {
+            parser.write(&input)?;
+        }
+        if let Some(parser) = self.parser.take_if(|_| ends) {
+            parser.end()?;
+        }
+        let mut state = self.state.0.lock();
+        state.edits.shrink_to(64);
+        Ok(std::mem::take(&mut state.output))
+    }
+
+    pub(super) fn calls(&self) -> u64 {
+        self.state.0.lock().counter.calls
+    }
+}

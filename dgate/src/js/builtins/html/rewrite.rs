@@ -1,0 +1,274 @@
+//! The native state of one rewritten document: its two parsers, and the memory that they hold.
+
+use super::record::Recorder;
+use super::replay::Replayer;
+use crate::js::engine::raw::{self, Charge};
+use crate::js::engine::text::{JsonText, Text};
+use crate::js::engine::vm::vm;
+use encoding_rs::{Encoding, UTF_8};
+use lol_html::errors::RewritingError;
+use lol_html::html_content::{Comment, Doctype, DocumentEnd, TextChunk};
+use lol_html::send::{DocumentContentHandlers, Element, ElementContentHandlers, Settings};
+use lol_html::{AsciiCompatibleEncoding, HandlerResult, MemorySettings, Selector};
+use rquickjs::class::Trace;
+use rquickjs::function::Func;
+use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, TypedArray, Value};
+use serde::Deserialize;
+use std::borrow::Cow;
+
+/// Maximum memory of one parser for an incomplete token and for the open elements.
+const PARSER: usize = 4 * 1024 * 1024;
+
+/// Maximum length of a selector, and its number of parentheses. Selectors are parsed and compiled recursively.
+const SELECTOR: (usize, usize) = (1024, 32);
+
+/// Maximum length of all selectors of a rewriter. The time to compile them grows with its square.
+const SELECTORS: usize = 32 * 1024;
+
+const TOO_LARGE: &str =
+    "HTMLRewriter: a tag or a comment is too large, or too many elements are open";
+
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("check", Func::from(check))?;
+    native.set("start", Func::from(start))
+}
+
+/// One call of `on`, or of `onDocument` if it has no selector, and the handlers that it has.
+#[derive(Deserialize)]
+struct Rule {
+    selector: Option<String>,
+    element: bool,
+    text: bool,
+    comments: bool,
+    doctype: bool,
+    end: bool,
+}
+
+/// Receives the calls of a parser. `rule` is the index of the rule that has matched.
+pub(super) trait Handler: Clone + Send + 'static {
+    fn element(&self, rule: usize, element: &mut Element<'_, '_>) -> HandlerResult;
+    fn text(&self, rule: usize, text: &mut TextChunk<'_>) -> HandlerResult;
+    fn comment(&self, rule: usize, comment: &mut Comment<'_>) -> HandlerResult;
+    fn doctype(&self, rule: usize, doctype: &mut Doctype<'_>) -> HandlerResult;
+    fn end(&self, rule: usize, end: &mut DocumentEnd<'_>) -> HandlerResult;
+}
+
+/// What both parsers of a document have in common.
+pub(super) struct Plan {
+    rules: Vec<(Option<Selector>, Rule)>,
+    encoding: AsciiCompatibleEncoding,
+}
+
+impl Plan {
+    pub(super) fn settings(&self, handler: &impl Handler) -> Settings<'static, '_> {
+        let memory = MemorySettings::new().with_max_allowed_memory_usage(PARSER);
+        let mut settings = Settings::new_send()
+            .with_encoding(self.encoding)
+            .with_memory_settings(memory);
+        for (index, (selector, rule)) in self.rules.iter().enumerate() {
+            // Each kind of handler makes the parser decode more, so only those of the rule are added.
+            macro_rules! add {
+                ($handlers:ident . $field:ident, $method:ident, $token:ty) => {
+                    if rule.$field {
+                        let handler = handler.clone();
+                        $handlers = $handlers.$field(move |token: &mut $token| -> HandlerResult {
+                            handler.$method(index, token)
+                        });
+                    }
+                };
+            }
+            settings = if let Some(selector) = selector {
+                let mut handlers = ElementContentHandlers::default();
+                add!(handlers.element, element, Element<'_, '_>);
+                add!(handlers.text, text, TextChunk<'_>);
+                add!(handlers.comments, comment, Comment<'_>);
+                settings.append_element_content_handler((Cow::Borrowed(selector), handlers))
+            } else {
+                let mut handlers = DocumentContentHandlers::default();
+                add!(handlers.doctype, doctype, Doctype<'_>);
+                add!(handlers.text, text, TextChunk<'_>);
+                add!(handlers.comments, comment, Comment<'_>);
+                add!(handlers.end, end, DocumentEnd<'_>);
+                settings.append_document_content_handler(handlers)
+            };
+        }
+        settings
+    }
+}
+
+fn selector(ctx: &Ctx<'_>, text: &str) -> Result<Selector> {
+    let parsed = if text.len() > SELECTOR.0 || text.matches('(').count() > SELECTOR.1 {
+        Err("it has more than 1024 bytes or 32 parentheses".to_owned())
+    } else {
+        text.parse::<Selector>().map_err(|error| error.to_string())
+    };
+    parsed.map_err(|why| {
+        Exception::throw_type(ctx, &format!("invalid selector \"{text:.80}\": {why}"))
+    })
+}
+
+fn check(ctx: Ctx<'_>, Text(text): Text) -> Result<()> {
+    selector(&ctx, &text).map(drop)
+}
+
+fn start(
+    ctx: Ctx<'_>,
+    JsonText(rules): JsonText,
+    Text(charset): Text,
+) -> Result<Class<'_, Rewrite>> {
+    // Browsers ignore an unknown charset too.
+    let encoding = Encoding::for_label(charset.as_bytes()).unwrap_or(UTF_8);
+    let encoding = AsciiCompatibleEncoding::new(encoding).ok_or_else(|| {
+        let message = format!(
+            "HTMLRewriter does not support the charset {charset:.40}: convert the page to UTF-8"
+        );
+        Exception::throw_type(&ctx, &message)
+    })?;
+    let rules: Vec<Rule> = serde_json::from_str(&rules).map_err(|error| invalid(&ctx, &error))?;
+    let lengths = rules
+        .iter()
+        .map(|rule| rule.selector.as_ref().map_or(1, String::len));
+    let length: usize = lengths.sum();
+    if length > SELECTORS {
+        let message = "the selectors of an HTMLRewriter exceed 32 KiB: use fewer selectors";
+        return Err(Exception::throw_range(&ctx, message));
+    }
+    let vm = vm(&ctx)?;
+    let fixed = vm.charge(&ctx, 8 * 1024 + 128 * length)?;
+    let mut plan = Plan {
+        rules: Vec::new(),
+        encoding,
+    };
+    for rule in rules {
+        let parsed = rule.selector.as_deref().map(|text| selector(&ctx, text));
+        plan.rules.push((parsed.transpose()?, rule));
+    }
+    let parsers = Some(Box::new(Parsers {
+        recorder: Recorder::new(&plan, vm.clock.clone()),
+        replayer: Replayer::new(&plan, vm.clock.clone()),
+        usage: Usage::default(),
+        _fixed: fixed,
+        variable: None,
+    }));
+    Class::instance(ctx.clone(), Rewrite { parsers })
+}
+
+fn invalid(ctx: &Ctx<'_>, error: &dyn std::fmt::Display) -> rquickjs::Error {
+    Exception::throw_type(ctx, &format!("HTMLRewriter: {error}"))
+}
+
+fn failed(ctx: &Ctx<'_>, error: &RewritingError) -> rquickjs::Error {
+    match error {
+        RewritingError::MemoryLimitExceeded(_) => Exception::throw_range(ctx, TOO_LARGE),
+        error => invalid(ctx, error),
+    }
+}
+
+/// An estimate of the memory of one parser, because `lol_html` does not report it.
+#[derive(Default)]
+struct Usage {
+    /// The size of the incomplete token, with the table of its attributes.
+    token: usize,
+    /// The largest `token` so far. The buffers of a parser do not shrink.
+    largest: usize,
+    /// Start tags minus end tags.
+    open: usize,
+}
+
+impl Usage {
+    /// `passed` tells whether the parser has completed a token in this input.
+    fn add(&mut self, input: &[u8], passed: bool) {
+        if passed {
+            self.token = input.len();
+        } else {
+            let separates = |byte: &&u8| byte.is_ascii_whitespace() || b"/\"'".contains(byte);
+            self.token += input.len() + 64 * input.iter().filter(separates).count();
+        }
+        self.largest = self.largest.max(self.token);
+        for at in memchr::memchr_iter(b'<', input) {
+            match input.get(at + 1) {
+                Some(b'/') => self.open = self.open.saturating_sub(1),
+                Some(byte) if byte.is_ascii_alphabetic() => self.open += 1,
+                _ => {}
+            }
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.largest + self.open.saturating_mul(128).min(PARSER)
+    }
+}
+
+struct Parsers {
+    recorder: Recorder,
+    replayer: Replayer,
+    usage: Usage,
+    _fixed: Charge,
+    variable: Option<Charge>,
+}
+
+/// One document. Modules cannot access this object.
+#[derive(Trace, JsLifetime)]
+#[rquickjs::class]
+pub(crate) struct Rewrite {
+    /// `None` after an error, because `lol_html` panics if it is used again.
+    #[qjs(skip_trace)]
+    parsers: Option<Box<Parsers>>,
+}
+
+impl Rewrite {
+    fn take(&mut self, ctx: &Ctx<'_>) -> Result<Box<Parsers>> {
+        self.parsers
+            .take()
+            .ok_or_else(|| invalid(ctx, &"the document has ended"))
+    }
+}
+
+#[rquickjs::methods]
+impl Rewrite {
+    /// Parses the next bytes, or the end of the document for `null`. Returns the calls of handlers as JSON.
+    pub(crate) fn record<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>) -> Result<String> {
+        let mut parsers = self.take(&ctx)?;
+        let input = raw::copy_bytes(&input);
+        let recorded = parsers.recorder.write(input.as_deref());
+        let (calls, passed) = recorded.map_err(|error| failed(&ctx, &error))?;
+        let input = input.unwrap_or_default();
+        parsers.usage.add(&input, passed);
+        if parsers.usage.largest > 3 * PARSER {
+            return Err(Exception::throw_range(&ctx, TOO_LARGE));
+        }
+        parsers.variable = None;
+        parsers.variable = Some(vm(&ctx)?.charge(&ctx, 2 * parsers.usage.bytes() + input.len())?);
+        parsers.replayer.add(&input);
+        self.parsers = Some(parsers);
+        Ok(calls)
+    }
+
+    /// Applies edits, and returns the output for the recorded input, up to the position `until` in the document.
+    pub(crate) fn replay<'js>(
+        &mut self,
+        ctx: Ctx<'js>,
+        edits: JsonText,
+        until: Option<f64>,
+    ) -> Result<TypedArray<'js, u8>> {
+        let mut parsers = self.take(&ctx)?;
+        // The parsed edits, their copies in the parser, and the output.
+        let _edits = vm(&ctx)?.charge(&ctx, 3 * edits.0.len())?;
+        let edits = serde_json::from_str(&edits.0).map_err(|error| invalid(&ctx, &error))?;
+        let until = until.map(|position| position as usize);
+        let ends = until.is_none() && parsers.recorder.has_ended();
+        let output = parsers.replayer.write(edits, until, ends);
+        let output = output.map_err(|error| failed(&ctx, &error))?;
+        // An edit at the wrong token could expose what a handler has removed.
+        if until.is_none() && parsers.replayer.calls() != parsers.recorder.calls() {
+            return Err(invalid(&ctx, &"the edits do not match the document"));
+        }
+        self.parsers = Some(parsers);
+        raw::bytes_array(&ctx, &output)
+    }
+
+    /// Frees the parsers, without waiting for the garbage collector.
+    pub(crate) fn close(&mut self) {
+        self.parsers = None;
+    }
+}

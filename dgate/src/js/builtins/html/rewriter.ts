@@ -1,0 +1,241 @@
+// `HTMLRewriter`: reads a body in slices, and runs the handlers for each slice between the two parsers of `mod.rs`.
+
+import type { Call, DoctypeRecord, ElementRecord, Opened } from "dgate:html/tokens";
+import { Comment, Doctype, DocumentEnd, Element, EndTag, Text } from "dgate:html/tokens";
+import { bytesOf, isObject, natives, tag } from "dgate:idl";
+
+interface Parsers {
+  record(input: Uint8Array | null): string;
+  replay(edits: string, until: number | undefined): Uint8Array;
+  close(): void;
+}
+
+const native = natives<{
+  check(selector: string): void;
+  start(rules: string, charset: string): Parsers;
+}>("dgate:html/rewriter");
+
+/** The most input that is parsed at once, in bytes. It limits the memory for records, and the time without output. */
+const SLICE = 8 * 1024;
+
+/** Milliseconds after which the work on a large chunk pauses. Other requests then run, and `cpu` starts again. */
+const TURN = 5;
+
+/** These headers describe the bytes of the original body. The gateway corrects `Content-Encoding` and `ETag` itself. */
+const OUTDATED = ["content-length", "content-md5", "content-digest", "repr-digest", "digest"];
+
+const KINDS = ["element", "text", "comments", "doctype", "end"] as const;
+type Kind = (typeof KINDS)[number];
+type Handler = (token: never) => unknown;
+
+interface Rule {
+  selector: string | null;
+  /** `this` of the handlers. */
+  owner: object;
+  handlers: Partial<Record<Kind, Handler>>;
+}
+
+type Recorded =
+  | ElementRecord
+  | DoctypeRecord
+  | ["text", number, string, boolean]
+  | ["comments", number, string]
+  | ["end", number]
+  /** The last token, for another rule. */
+  | ["again", number]
+  /** It has the number of the call for the start tag instead of a rule. */
+  | ["endTag", number, string];
+
+function rule(selector: string | null, owner: object, kinds: Kind[]): Rule {
+  if (!isObject(owner)) throw new TypeError(`the handlers must be an object with any of: ${kinds.join(", ")}`);
+  const handlers: Rule["handlers"] = {};
+  for (const kind of kinds) {
+    const handler = (owner as Rule["handlers"])[kind];
+    if (handler !== undefined && typeof handler !== "function") {
+      throw new TypeError(`the handler "${kind}" is not a function`);
+    }
+    handlers[kind] = handler;
+  }
+  return { selector, owner, handlers };
+}
+
+/** The source of the rewritten body. */
+class Rewrite {
+  #rules: Rule[];
+  #parsers: Parsers;
+  #reader: ReadableStreamDefaultReader<Uint8Array>;
+  /** The part of the last chunk that is not parsed yet. */
+  #rest: Uint8Array = new Uint8Array(0);
+  /** When the current chunk arrived, or the last pause ended. */
+  #resumed = 0;
+  #call: Call = { number: -1, token: undefined, edits: [], reads: [] };
+  /** The elements that wait for their end tag, by the number of their call. */
+  #open = new Map<number, Opened>();
+  /** The number of open elements whose content is removed. */
+  #emptied = 0;
+  #cancelled = false;
+  /** Whether this `pull` has produced output. */
+  #sent = false;
+
+  constructor(rules: Rule[], charset: string, body: ReadableStream<Uint8Array>) {
+    const described = rules.map(({ selector, handlers }) => ({
+      selector,
+      ...Object.fromEntries(KINDS.map((kind) => [kind, handlers[kind] !== undefined])),
+    }));
+    this.#rules = rules;
+    this.#parsers = native.start(JSON.stringify(described), charset);
+    this.#reader = body.getReader();
+  }
+
+  async pull(output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
+    try {
+      for (this.#sent = false; !this.#sent; ) {
+        const slice = await this.#read();
+        if (this.#cancelled) return;
+        await this.#handle(JSON.parse(this.#parsers.record(slice)), output);
+        if (this.#cancelled) return;
+        this.#send(output, undefined);
+        if (slice === null) {
+          this.#parsers.close();
+          return output.close();
+        }
+      }
+    } catch (error) {
+      this.cancel(error);
+      throw error;
+    }
+  }
+
+  cancel(reason: unknown): void {
+    this.#cancelled = true;
+    this.#call.token = undefined;
+    this.#parsers.close();
+    this.#reader.cancel(reason).catch(() => {});
+  }
+
+  async #read(): Promise<Uint8Array | null> {
+    if (this.#rest.length > 0 && performance.now() - this.#resumed > TURN) {
+      await new Promise((resume) => setTimeout(resume, 0, undefined));
+      this.#resumed = performance.now();
+    }
+    while (this.#rest.length === 0) {
+      const { done, value } = await this.#reader.read();
+      if (done) return null;
+      this.#rest = bytesOf(value, "a chunk of the body");
+      this.#resumed = performance.now();
+    }
+    const slice = this.#rest.subarray(0, SLICE);
+    this.#rest = this.#rest.subarray(SLICE);
+    return slice;
+  }
+
+  #send(output: ReadableStreamDefaultController<Uint8Array>, until: number | undefined): void {
+    const bytes = this.#parsers.replay(JSON.stringify(this.#call.edits.splice(0)), until);
+    if (bytes.length === 0) return;
+    this.#sent = true;
+    output.enqueue(bytes);
+  }
+
+  /** Runs the handlers, one after the other. */
+  async #handle(records: Recorded[], output: ReadableStreamDefaultController<Uint8Array>): Promise<void> {
+    const call = this.#call;
+    let token: object | undefined;
+    let kind: Kind = "end";
+    let opened: Opened | undefined;
+    /** The position of the token, if it is a start tag. */
+    let position: number | undefined;
+    for (const record of records) {
+      call.number++;
+      let handler: Handler | undefined;
+      let owner: object | undefined;
+      if (record[0] !== "again") opened = position = undefined;
+      if (record[0] === "endTag") {
+        const element = this.#open.get(record[1]);
+        this.#open.delete(record[1]);
+        if (element?.emptied) this.#emptied--;
+        if (!element?.handler) continue;
+        handler = element.handler;
+        token = new EndTag(call, element.name ?? record[2]);
+      } else {
+        if (record[0] === "element") {
+          opened = record[5] ? {} : undefined;
+          if (opened) this.#open.set(call.number, opened);
+          position = record[6];
+          token = new Element(call, record, opened, this.#emptied > 0);
+        } else if (record[0] === "text") token = new Text(call, record[2], record[3]);
+        else if (record[0] === "comments") token = new Comment(call, record[2]);
+        else if (record[0] === "doctype") token = new Doctype(call, record);
+        else if (record[0] === "end") token = new DocumentEnd(call);
+        if (record[0] !== "again") kind = record[0];
+        owner = this.#rules[record[1]].owner;
+        handler = this.#rules[record[1]].handlers[kind];
+      }
+      const [wasEmptied, earlier] = [opened?.emptied, call.edits.length];
+      call.token = token;
+      const result = handler?.call(owner, token as never);
+      if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function" || call.reads.length > 0) {
+        const finished = this.#finish(result);
+        // The client gets the page up to this element while the handler waits.
+        if (position !== undefined && (await isSlow(finished)) && !this.#cancelled) {
+          const own = call.edits.splice(earlier);
+          this.#send(output, position);
+          call.edits.push(...own);
+        }
+        await finished;
+      }
+      call.token = undefined;
+      if (this.#cancelled) return;
+      if (opened?.emptied && !wasEmptied) this.#emptied++;
+    }
+  }
+
+  /** Waits for a handler, and for the streams that it has inserted. */
+  async #finish(result: unknown): Promise<void> {
+    await result;
+    this.#call.token = undefined;
+    if (this.#call.reads.length > 0) await Promise.all(this.#call.reads.splice(0));
+  }
+}
+
+/** Whether a promise needs more than a few microtasks. Output for each quick handler would give many tiny chunks. */
+async function isSlow(promise: Promise<void>): Promise<boolean> {
+  let pending = true;
+  const settled = () => {
+    pending = false;
+  };
+  promise.then(settled, settled);
+  for (let turn = 0; pending && turn < 8; turn++) await undefined;
+  return pending;
+}
+
+export class HTMLRewriter {
+  #elements: Rule[] = [];
+  #documents: Rule[] = [];
+
+  on(selector: string, handlers: object): this {
+    const text = `${selector}`;
+    native.check(text);
+    this.#elements.push(rule(text, handlers, ["element", "text", "comments"]));
+    return this;
+  }
+
+  onDocument(handlers: object): this {
+    this.#documents.push(rule(null, handlers, ["doctype", "text", "comments", "end"]));
+    return this;
+  }
+
+  transform(response: Response): Response {
+    if (!(response instanceof Response)) throw new TypeError("HTMLRewriter.transform needs a Response");
+    if (response.type === "error") throw new TypeError("HTMLRewriter cannot transform Response.error()");
+    if (response.bodyUsed) throw new TypeError("HTMLRewriter cannot transform a body that was already read");
+    const charset = /;\s*charset\s*=\s*"?([^\s";]+)/i.exec(response.headers.get("content-type") ?? "")?.[1] ?? "";
+    // The parser calls the handlers of elements before those of the document, and `record.rs` relies on this order.
+    const rules = [...this.#elements, ...this.#documents];
+    const source = response.body && new Rewrite(rules, charset, response.body);
+    const result = new Response(source && new ReadableStream(source, { highWaterMark: 0 }), response);
+    for (const name of OUTDATED) result.headers.delete(name);
+    return result;
+  }
+}
+
+tag(HTMLRewriter);

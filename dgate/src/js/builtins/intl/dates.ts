@@ -1,0 +1,192 @@
+// `Intl.DateTimeFormat`, in the Gregorian calendar.
+import { choice, choose, count, defined, joined, type Options, optionsOf, type Part, WIDTHS } from "dgate:intl/locale";
+import { type Fields, isNumeric, LOCALES, type Locale, pattern } from "dgate:intl/patterns";
+import { STYLES, zoneName } from "dgate:intl/zone_names";
+import { type Zone, zoneOf } from "dgate:intl/zones";
+
+/** What a method shows by default: `toLocaleString`, `toLocaleDateString` and `toLocaleTimeString`. */
+export type Kind = "date-time" | "date" | "time";
+
+export const AVAILABLE = Object.keys(LOCALES);
+const DIGITS = ["numeric", "2-digit"] as const;
+const LENGTHS = ["full", "long", "medium", "short"] as const;
+const CYCLES = ["h11", "h12", "h23", "h24"] as const;
+/** Milliseconds in 400 years, after which the calendar repeats. */
+const CENTURIES = 146_097 * 86_400_000;
+
+// biome-ignore format: a table
+const TYPES = {
+  E: "weekday", G: "era", y: "year", M: "month", d: "day", a: "dayPeriod", B: "dayPeriod", h: "hour", m: "minute", s: "second",
+  S: "fractionalSecond", z: "timeZoneName",
+};
+type Letter = keyof typeof TYPES;
+type Token = string | { letter: Letter; digits: number };
+
+function tokens(text: string): Token[] {
+  return (text.match(/([a-z])\1*|(?:'[^']*'|[^a-z'])+/gi) ?? []).map((run) =>
+    /^[a-z]/i.test(run) ? { letter: run[0] as Letter, digits: run.length } : run.replaceAll("'", ""),
+  );
+}
+
+function fieldsOf(options: Options): Fields {
+  return {
+    weekday: choice(options, "weekday", WIDTHS),
+    era: choice(options, "era", WIDTHS),
+    year: choice(options, "year", DIGITS),
+    month: choice(options, "month", [...DIGITS, ...WIDTHS]),
+    day: choice(options, "day", DIGITS),
+    dayPeriod: choice(options, "dayPeriod", WIDTHS),
+    hour: choice(options, "hour", DIGITS),
+    minute: choice(options, "minute", DIGITS),
+    second: choice(options, "second", DIGITS),
+    fractionalSecondDigits: count(options, "fractionalSecondDigits", 1, 3),
+    timeZoneName: choice(options, "timeZoneName", STYLES),
+  };
+}
+
+/** Without `kind`, this follows the constructor, which accepts any field and shows the date by default. */
+function addDefaults(fields: Fields, kind: Kind | undefined): void {
+  const hasDate = fields.weekday || fields.year || fields.month || fields.day;
+  const hasTime = fields.dayPeriod || fields.hour || fields.minute || fields.second || fields.fractionalSecondDigits;
+  if ((kind !== "time" && hasDate) || (kind !== "date" && hasTime)) return;
+  if (kind !== "time") fields.year = fields.month = fields.day = "numeric";
+  if (kind === "time" || kind === "date-time") fields.hour = fields.minute = fields.second = "numeric";
+}
+
+function addStyles(fields: Fields, locale: Locale, date: string | undefined, time: string | undefined): void {
+  const other = Object.entries(fields).find(([, value]) => value !== undefined);
+  if (other) throw new TypeError(`Can't set option ${other[0]} when ${date ? "dateStyle" : "timeStyle"} is used`);
+  if (date === "full") fields.weekday = "long";
+  if (date) {
+    fields.year = date === "short" ? locale.shortYear : "numeric";
+    fields.month = date === "short" ? "numeric" : date === "medium" ? "short" : "long";
+    fields.day = "numeric";
+  }
+  if (time) fields.hour = fields.minute = "numeric";
+  if (time && time !== "short") fields.second = "numeric";
+  if (time === "full" || time === "long") fields.timeZoneName = time === "full" ? "long" : "short";
+}
+
+/** A format with its resolved options. */
+export class Dates {
+  readonly resolved: Options;
+  readonly #locale: Locale;
+  readonly #zone: Zone;
+  readonly #fields: Fields;
+  readonly #cycle: string;
+  readonly #tokens: Token[];
+
+  constructor(locales: unknown, given: unknown, kind?: Kind) {
+    const [name, tag] = choose(locales, AVAILABLE);
+    const locale = LOCALES[name] as Locale;
+    const options = optionsOf(given);
+    const { hour12 } = options;
+    const tagged = /-u-(?:.*-)?hc-(h1[12]|h2[34])\b/.exec(tag)?.[1];
+    const asked = choice(options, "hourCycle", CYCLES) ?? tagged ?? locale.hourCycle;
+    // Older engines choose h24 for `hour12: false`, and show midnight as 24:00. The standard has corrected that.
+    const cycle = hour12 === undefined ? asked : hour12 ? "h12" : "h23";
+    const twelve = cycle === "h11" || cycle === "h12";
+    this.#zone = zoneOf(options.timeZone);
+
+    const fields = fieldsOf(options);
+    const [dateStyle, timeStyle] = [choice(options, "dateStyle", LENGTHS), choice(options, "timeStyle", LENGTHS)];
+    if (kind === "date" ? timeStyle : kind === "time" && dateStyle)
+      throw new TypeError(`Invalid option : ${kind === "date" ? "timeStyle" : "dateStyle"}`);
+    if (dateStyle || timeStyle) addStyles(fields, locale, dateStyle, timeStyle);
+    else addDefaults(fields, kind);
+
+    this.#tokens = tokens(pattern(locale, fields, twelve));
+    for (const token of this.#tokens) {
+      if (typeof token === "string" || !"Mdhms".includes(token.letter)) continue;
+      const field = TYPES[token.letter] as "month";
+      if (token.digits === 2) fields[field] = "2-digit";
+      else if ("ms".includes(token.letter)) fields[field] = "numeric";
+    }
+    [this.#locale, this.#fields, this.#cycle] = [locale, fields, cycle];
+    this.resolved = {
+      locale: tagged === cycle && hour12 === undefined ? `${name}-u-hc-${cycle}` : name,
+      calendar: "gregory",
+      numberingSystem: "latn",
+      timeZone: this.#zone.name,
+      ...(fields.hour && { hourCycle: cycle, hour12: twelve }),
+      ...(dateStyle || timeStyle ? { dateStyle, timeStyle } : fields),
+    };
+  }
+
+  parts(date: unknown): Part[] {
+    const time = date === undefined ? Date.now() : Math.trunc(+(date as number));
+    if (!(Math.abs(time) <= 8.64e15)) throw new RangeError("Invalid time value");
+    // The offset could move the first and the last dates out of the range of `Date`.
+    const shift = Math.abs(time) > 8e15 ? Math.sign(time) : 0;
+    const local = new Date(time - shift * CENTURIES + this.#zone.at(time)[0] * 1000);
+    const year = local.getUTCFullYear() + shift * 400;
+    return this.#tokens.map((token) =>
+      typeof token === "string"
+        ? { type: "literal", value: token }
+        : { type: TYPES[token.letter], value: this.#field(token.letter, local, year, time) },
+    );
+  }
+
+  #field(letter: Letter, local: Date, year: number, time: number): string {
+    const [fields, locale, hours] = [this.#fields, this.#locale, local.getUTCHours()];
+    const number = (value: number, width?: string) => (width === "2-digit" ? `${value + 100}`.slice(-2) : `${value}`);
+    const word = (name = "", width?: string) =>
+      width === "long" ? name : width === "short" ? locale.short(name) : name.charAt(0).toUpperCase();
+    switch (letter) {
+      case "E":
+        return word(locale.weekdays[local.getUTCDay()], fields.weekday);
+      case "G":
+        if (fields.era === "long") return year > 0 ? "Anno Domini" : "Before Christ";
+        return word(year > 0 ? "AD" : "BC", fields.era);
+      case "y":
+        return number(year > 0 ? year : 1 - year, fields.year);
+      case "M":
+        return isNumeric(fields.month)
+          ? number(local.getUTCMonth() + 1, fields.month)
+          : word(locale.months[local.getUTCMonth()], fields.month);
+      case "d":
+        return number(local.getUTCDate(), fields.day);
+      case "a":
+        return locale.halves[hours < 12 ? 0 : 1];
+      case "B":
+        if (hours === 12 && !(fields.minute && local.getUTCMinutes()) && !(fields.second && local.getUTCSeconds()))
+          return fields.dayPeriod === "narrow" ? "n" : "noon";
+        return hours < 12
+          ? "in the morning"
+          : hours < 18
+            ? "in the afternoon"
+            : hours < 21
+              ? "in the evening"
+              : "at night";
+      case "h":
+        return number({ h11: hours % 12, h12: hours % 12 || 12, h24: hours || 24 }[this.#cycle] ?? hours, fields.hour);
+      case "m":
+        return number(local.getUTCMinutes(), fields.minute);
+      case "s":
+        return number(local.getUTCSeconds(), fields.second);
+      case "S":
+        return `${local.getUTCMilliseconds()}`.padStart(3, "0").slice(0, fields.fractionalSecondDigits);
+      case "z":
+        return zoneName(this.#zone, time, fields.timeZoneName as "long", locale.european);
+    }
+  }
+}
+
+export class DateTimeFormat {
+  readonly #dates: Dates;
+  readonly #format = (date?: unknown) => joined(this.#dates.parts(date));
+
+  constructor(locales?: unknown, options?: unknown) {
+    this.#dates = new Dates(locales, options);
+  }
+  /** A bound function, for `dates.map(format.format)`. */
+  get format() {
+    return this.#format;
+  }
+  formatToParts(date?: unknown) {
+    return this.#dates.parts(date);
+  }
+  resolvedOptions() {
+    return defined(this.#dates.resolved);
+  }
+}

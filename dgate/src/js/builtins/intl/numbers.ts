@@ -1,0 +1,201 @@
+// `Intl.NumberFormat` and `Intl.PluralRules`.
+import { currencyDigits, currencyName, currencySymbol } from "dgate:intl/currencies";
+import {
+  type Decimal,
+  type Digits,
+  decimalOf,
+  digitsOf,
+  magnitude,
+  type Rounding,
+  round,
+  scaled,
+} from "dgate:intl/decimal";
+import {
+  choice,
+  choose,
+  defined,
+  ENGLISH,
+  joined,
+  type Options,
+  optionsOf,
+  type Part,
+  WIDTHS,
+} from "dgate:intl/locale";
+import { isUnit, unitName } from "dgate:intl/units";
+
+const COMPACT = { short: ["K", "M", "B", "T"], long: ["thousand", "million", "billion", "trillion"] };
+
+const part = (type: string, value: string): Part => ({ type, value });
+
+function styleOf(options: Options) {
+  const style = choice(options, "style", ["decimal", "percent", "currency", "unit"]) ?? "decimal";
+  const currency = options.currency === undefined ? undefined : `${options.currency}`;
+  if (currency === undefined && style === "currency")
+    throw new TypeError("Currency code is required with currency style.");
+  if (currency !== undefined && !/^[a-z]{3}$/i.test(currency))
+    throw new RangeError(`Invalid currency code : ${currency}`);
+  const currencyDisplay = choice(options, "currencyDisplay", ["code", "symbol", "narrowSymbol", "name"]) ?? "symbol";
+  const currencySign = choice(options, "currencySign", ["standard", "accounting"]) ?? "standard";
+  const unit = options.unit === undefined ? undefined : `${options.unit}`;
+  if (unit === undefined && style === "unit") throw new TypeError("Unit is required with unit style.");
+  if (unit !== undefined && !isUnit(unit))
+    throw new RangeError(`Invalid unit argument for Intl.NumberFormat() '${unit}'`);
+  const unitDisplay = choice(options, "unitDisplay", WIDTHS) ?? "short";
+  return {
+    style,
+    ...(style === "currency" && { currency: currency?.toUpperCase(), currencyDisplay, currencySign }),
+    ...(style === "unit" && { unit, unitDisplay }),
+  };
+}
+
+function groupingOf(options: Options, compact: boolean): string | false {
+  const { useGrouping } = options;
+  if (useGrouping === undefined || useGrouping === "true" || useGrouping === "false") return compact ? "min2" : "auto";
+  if (useGrouping === true) return "always";
+  return useGrouping && choice(options, "useGrouping", ["min2", "auto", "always"]) ? `${useGrouping}` : false;
+}
+
+function resolve(locales: unknown, given: unknown) {
+  const [locale] = choose(locales, ENGLISH);
+  const options = optionsOf(given);
+  const style = styleOf(options);
+  const notation = choice(options, "notation", ["standard", "scientific", "engineering", "compact"]) ?? "standard";
+  const compact = notation === "compact";
+  const min = style.currency ? currencyDigits(style.currency) : 0;
+  const [digits, rounding] = digitsOf(options, min, style.currency || style.style === "percent" ? min : 3, compact);
+  const compactDisplay = choice(options, "compactDisplay", ["short", "long"]) ?? "short";
+  return {
+    locale,
+    numberingSystem: "latn",
+    ...style,
+    ...digits,
+    useGrouping: groupingOf(options, compact),
+    notation,
+    compactDisplay: compact ? compactDisplay : undefined,
+    signDisplay: choice(options, "signDisplay", ["auto", "never", "always", "exceptZero", "negative"]) ?? "auto",
+    ...rounding,
+  };
+}
+
+type Resolved = ReturnType<typeof resolve>;
+
+/** The power of ten that the notation takes out of a number. */
+function powerOf(value: Decimal, { notation }: Resolved): number {
+  if (notation === "standard") return 0;
+  const size = magnitude(value);
+  const thousands = Math.floor(size / 3) * 3;
+  return notation === "scientific"
+    ? size
+    : notation === "engineering"
+      ? thousands
+      : Math.min(Math.max(thousands, 0), 12);
+}
+
+/** The parts without sign and unit, and whether they show zero or exactly one. */
+function body(value: Decimal, options: Resolved): [parts: Part[], zero: boolean, one: boolean] {
+  const first = powerOf(value, options);
+  let [rounded, whole, fraction] = round(scaled(value, -first), options, options);
+  // Rounding can reach the next power: 999999 is 1M, and not 1000K.
+  const power = rounded.units === 0n ? first : powerOf(scaled(rounded, first), options);
+  if (power !== first) [rounded, whole, fraction] = round(scaled(value, -power), options, options);
+
+  const parts: Part[] = [];
+  const grouped = options.useGrouping && whole.length > (options.useGrouping === "min2" ? 4 : 3);
+  for (
+    let start = 0, end = grouped ? whole.length % 3 || 3 : whole.length;
+    start < whole.length;
+    start = end, end += 3
+  ) {
+    if (start > 0) parts.push(part("group", ","));
+    parts.push(part("integer", whole.slice(start, end)));
+  }
+  if (fraction) parts.push(part("decimal", "."), part("fraction", fraction));
+  if (options.compactDisplay && power > 0) {
+    const long = options.compactDisplay === "long" && (!options.currency || options.currencyDisplay === "name");
+    if (long) parts.push(part("literal", " "));
+    parts.push(part("compact", `${COMPACT[long ? "long" : "short"][power / 3 - 1]}`));
+  } else if (options.notation === "scientific" || options.notation === "engineering") {
+    parts.push(
+      part("exponentSeparator", "E"),
+      ...(power < 0 ? [part("exponentMinusSign", "-")] : []),
+      part("exponentInteger", `${Math.abs(power)}`),
+    );
+  }
+  return [parts, rounded.units === 0n, Number(whole) === 1 && !fraction && power === 0];
+}
+
+function partsOf(given: unknown, options: Resolved): Part[] {
+  const { style, currency, currencyDisplay, unit, unitDisplay = "short", signDisplay } = options;
+  const value = decimalOf(given);
+  const [parts, zero, one] =
+    typeof value === "object"
+      ? body(scaled(value, style === "percent" ? 2 : 0), options)
+      : [[Number.isNaN(value) ? part("nan", "NaN") : part("infinity", "∞")], Number.isNaN(value), false];
+
+  if (style === "percent") parts.push(part(options.compactDisplay ? "unit" : "percentSign", "%"));
+  if (unit) {
+    const name = unitName(unit, unitDisplay, one);
+    if (unitDisplay !== "narrow" && !/^[°%]/.test(name)) parts.push(part("literal", " "));
+    parts.push(part("unit", name));
+  }
+  if (currency && currencyDisplay === "name")
+    parts.push(part("literal", " "), part("currency", currencyName(currency, one)));
+  else if (currency) {
+    const symbol = currencySymbol(currency, currencyDisplay);
+    if (typeof value === "object" && /\p{L}$/u.test(symbol)) parts.unshift(part("literal", "\u00a0"));
+    parts.unshift(part("currency", symbol));
+  }
+
+  const negative = typeof value === "object" ? value.negative : value < 0;
+  if (signDisplay === "never" || (zero && (signDisplay === "exceptZero" || signDisplay === "negative"))) return parts;
+  if (!negative)
+    return signDisplay === "always" || signDisplay === "exceptZero" ? [part("plusSign", "+"), ...parts] : parts;
+  const accounting = options.currencySign === "accounting" && currencyDisplay !== "name";
+  return accounting ? [part("literal", "("), ...parts, part("literal", ")")] : [part("minusSign", "-"), ...parts];
+}
+
+export class NumberFormat {
+  readonly #options: Resolved;
+  readonly #format = (value?: unknown) => joined(partsOf(value, this.#options));
+
+  constructor(locales?: unknown, options?: unknown) {
+    this.#options = resolve(locales, options);
+  }
+  /** A bound function, for `numbers.map(format.format)`. */
+  get format() {
+    return this.#format;
+  }
+  formatToParts(value?: unknown) {
+    return partsOf(value, this.#options);
+  }
+  resolvedOptions() {
+    return defined(this.#options);
+  }
+}
+
+export class PluralRules {
+  readonly #options: { locale: string; type: string } & Digits & Rounding;
+
+  constructor(locales?: unknown, given?: unknown) {
+    const [locale] = choose(locales, ENGLISH);
+    const options = optionsOf(given);
+    const type = choice(options, "type", ["cardinal", "ordinal"]) ?? "cardinal";
+    const [digits, rounding] = digitsOf(options, 0, 3, false);
+    this.#options = { locale, type, ...digits, ...rounding };
+  }
+  select(given: unknown): string {
+    const value = decimalOf(Number(given));
+    if (typeof value === "number") return "other";
+    const [, whole, fraction] = round(value, this.#options, this.#options);
+    if (this.#options.type === "cardinal") return Number(whole) === 1 && !fraction ? "one" : "other";
+    return (
+      (Number(fraction) === 0 && whole.at(-2) !== "1" && ["one", "two", "few"][Number(whole.at(-1)) - 1]) || "other"
+    );
+  }
+  resolvedOptions() {
+    return {
+      ...this.#options,
+      pluralCategories: this.#options.type === "cardinal" ? ["one", "other"] : ["one", "two", "few", "other"],
+    };
+  }
+}

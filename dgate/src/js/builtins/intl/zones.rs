@@ -1,0 +1,45 @@
+//! Native functions of `zones.ts`: the IANA time zones, from the database in the binary.
+
+use crate::js::engine::text::Text;
+use jiff::Timestamp;
+use jiff::tz::{self, TimeZone};
+use rquickjs::convert::List;
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Object, Result};
+
+/// Seconds in 400 years, after which the calendar repeats.
+const CYCLE: i64 = 146_097 * 86_400;
+
+/// Installs the functions on `native`.
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("zoneName", Func::from(name))?;
+    native.set("zoneNames", Func::from(names))?;
+    native.set("zoneAt", Func::from(at))
+}
+
+/// The usual spelling of a name. Returns nothing for an unknown zone.
+fn name(Text(name): Text) -> Option<String> {
+    TimeZone::get(&name).ok()?.iana_name().map(str::to_owned)
+}
+
+fn names() -> Vec<String> {
+    let names = tz::db().available();
+    names.map(|name| name.as_str().to_owned()).collect()
+}
+
+/// Returns `[offset in seconds, whether it is daylight saving time, abbreviation]` for a Unix time in seconds.
+fn at(Text(name): Text, time: f64) -> Option<List<(i32, bool, String)>> {
+    // A `Date` reaches the year 275760, and jiff only 9999. No rule changes that far from today.
+    let time = match time as i64 {
+        late if late > 10 * CYCLE => 10 * CYCLE + late % CYCLE,
+        time => time.max(-10 * CYCLE),
+    };
+    let zone = TimeZone::get(&name).ok()?;
+    let info = zone.to_offset_info(Timestamp::from_second(time).ok()?);
+    let abbreviation = info.abbreviation().to_owned();
+    Some(List((
+        info.offset().seconds(),
+        info.dst().is_dst(),
+        abbreviation,
+    )))
+}

@@ -1,0 +1,263 @@
+// `node:assert`. Errors have the fields of Node. Their generated messages have its first line, and a simpler diff.
+import { isDeepEqual, isDeepStrictEqual } from "dgate:node/equal";
+import { coded, invalidType, needFunction } from "dgate:node/errors";
+import { inspect } from "dgate:node/inspect";
+
+type Message = string | Error | undefined;
+type Assertion = (actual: unknown, expected: unknown, message?: Message) => void;
+
+interface Failure {
+  actual?: unknown;
+  expected?: unknown;
+  operator?: string;
+  message?: Message;
+}
+
+const show = (value: unknown) =>
+  inspect(value, { compact: false, sorted: true, depth: 1000, maxArrayLength: null, customInspect: false });
+
+/** Marks the lines between the common start and the common end. */
+function difference(actual: unknown, expected: unknown): string {
+  const [a, b] = [show(actual).split("\n"), show(expected).split("\n")];
+  if (
+    a.length === 1 &&
+    b.length === 1 &&
+    `${a}${b}`.length <= 12 &&
+    Object(actual) !== actual &&
+    Object(expected) !== expected
+  )
+    return `\n${a} !== ${b}\n`;
+  let [start, end] = [0, 0];
+  const shorter = Math.min(a.length, b.length);
+  while (start < shorter && a[start] === b[start]) start++;
+  while (start + end < shorter && a.at(-1 - end) === b.at(-1 - end)) end++;
+  const marked = (mark: string, lines: string[]) => lines.map((line) => `${mark} ${line}`);
+  const changed = [...marked("+", a.slice(start, a.length - end)), ...marked("-", b.slice(start, b.length - end))];
+  return [
+    "+ actual - expected",
+    "",
+    ...marked(" ", a.slice(0, start)),
+    ...changed,
+    ...marked(" ", a.slice(a.length - end)),
+  ].join("\n");
+}
+
+function describe({ actual, expected, operator }: Failure): string {
+  const unequal = (how: string) => {
+    const text = show(actual);
+    return `Expected "actual" ${how} to:${text.length > 5 ? "\n\n" : " "}${text}${text.includes("\n") ? "\n" : ""}`;
+  };
+  switch (operator) {
+    case "strictEqual":
+      return `Expected values to be strictly equal:\n${difference(actual, expected)}`;
+    case "deepStrictEqual":
+      return `Expected values to be strictly deep-equal:\n${difference(actual, expected)}`;
+    case "deepEqual":
+      return `Expected values to be loosely deep-equal:\n\n${show(actual)}\n\nshould loosely deep-equal\n\n${show(expected)}`;
+    case "notStrictEqual":
+      return unequal("to be strictly unequal");
+    case "notDeepStrictEqual":
+      return unequal("not to be strictly deep-equal");
+    case "notDeepEqual":
+      return unequal("not to be loosely deep-equal");
+    default:
+      return `${show(actual)} ${operator} ${show(expected)}`;
+  }
+}
+
+export class AssertionError extends Error {
+  declare generatedMessage: boolean;
+
+  constructor(options: Failure) {
+    if (typeof options !== "object" || options === null) throw invalidType("options", "of type object", options);
+    const { actual, expected, operator, message } = options;
+    super(`${message ?? describe(options)}`);
+    Object.defineProperty(this, "name", { value: "AssertionError", writable: true, configurable: true });
+    Object.assign(this, { generatedMessage: !message, code: "ERR_ASSERTION", actual, expected, operator });
+  }
+
+  override toString(): string {
+    return `${this.name} [ERR_ASSERTION]: ${this.message}`;
+  }
+}
+
+/** Throws the message if it is an error. `generated` replaces a missing one. */
+function raise(failure: Failure, generated?: string): never {
+  if (failure.message instanceof Error) throw failure.message;
+  throw Object.assign(new AssertionError({ ...failure, message: failure.message ?? generated }), {
+    generatedMessage: !failure.message,
+  });
+}
+
+function comparison(operator: string, holds: (actual: unknown, expected: unknown) => boolean): Assertion {
+  return (...args) => {
+    if (args.length < 2)
+      throw coded(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
+    const [actual, expected, message] = args;
+    if (!holds(actual, expected)) raise({ actual, expected, operator, message });
+  };
+}
+
+// biome-ignore lint/suspicious/noDoubleEquals: the loose comparison is defined by it
+const isEqual = (a: unknown, b: unknown) => a == b || Object.is(a, b);
+
+export const equal = comparison("==", isEqual);
+export const notEqual = comparison("!=", (a, b) => !isEqual(a, b));
+export const strictEqual = comparison("strictEqual", Object.is);
+export const notStrictEqual = comparison("notStrictEqual", (a, b) => !Object.is(a, b));
+export const deepEqual = comparison("deepEqual", isDeepEqual);
+export const notDeepEqual = comparison("notDeepEqual", (a, b) => !isDeepEqual(a, b));
+export const deepStrictEqual = comparison("deepStrictEqual", isDeepStrictEqual);
+export const notDeepStrictEqual = comparison("notDeepStrictEqual", (a, b) => !isDeepStrictEqual(a, b));
+
+export function ok(actual?: unknown, message?: Message): void {
+  if (!actual) raise({ actual, expected: true, operator: "==", message }, "The expression evaluated to a falsy value");
+}
+
+export function fail(message?: Message): never {
+  raise({ operator: "fail", message }, "Failed");
+}
+
+export function ifError(actual: unknown): void {
+  if (actual === null || actual === undefined) return;
+  const text = actual instanceof Error ? actual.message || actual.name : inspect(actual);
+  raise({ actual, expected: null, operator: "ifError", message: `ifError got unwanted exception: ${text}` });
+}
+
+function matching(operator: string, wanted: boolean): Assertion {
+  return (actual, expected, message) => {
+    if (!(expected instanceof RegExp)) throw invalidType("regexp", "an instance of RegExp", expected);
+    const failure = { actual, expected, operator, message };
+    if (typeof actual !== "string")
+      raise(
+        failure,
+        `The "string" argument must be of type string. Received type ${typeof actual} (${inspect(actual)})`,
+      );
+    if (expected.test(actual) === wanted) return;
+    raise(
+      failure,
+      `The input ${wanted ? "did not" : "was expected to not"} match the regular expression ${expected}. Input:\n\n${inspect(actual)}\n`,
+    );
+  };
+}
+
+export const match = matching("match", true);
+export const doesNotMatch = matching("doesNotMatch", false);
+
+/** Why an error is not the expected one, if it is not. */
+function mismatch(error: unknown, expected: unknown): string | undefined {
+  if (expected instanceof RegExp) {
+    return expected.test(String(error))
+      ? undefined
+      : `The input did not match the regular expression ${expected}. Input:\n\n${inspect(String(error))}\n`;
+  }
+  if (typeof expected === "function") {
+    if (expected.prototype !== undefined && error instanceof expected) return undefined;
+    if (expected === Error || expected.prototype instanceof Error) {
+      const received =
+        error instanceof Error ? `"${error.name}"\n\nError message:\n\n${error.message}` : `"${inspect(error)}"`;
+      return `The error is expected to be an instance of "${expected.name}". Received ${received}`;
+    }
+    const result = expected.call({}, error);
+    return result === true
+      ? undefined
+      : `The validation function is expected to return "true". Received ${inspect(result)}\n\nCaught error:\n\n${String(error)}`;
+  }
+  if (typeof expected !== "object")
+    throw invalidType("error", "of type function or an instance of Error, RegExp, or Object", expected);
+  for (const key of [...Object.keys(expected as object), ...(expected instanceof Error ? ["name", "message"] : [])]) {
+    const [found, wanted] = [Object(error)[key], Object(expected)[key]];
+    if (typeof found === "string" && wanted instanceof RegExp && wanted.test(found)) continue;
+    if (!(key in Object(error)) || !isDeepStrictEqual(found, wanted)) {
+      return describe({ actual: { [key]: found }, expected: { [key]: wanted }, operator: "deepStrictEqual" });
+    }
+  }
+  return undefined;
+}
+
+/** What was thrown. It is empty if nothing was. */
+type Outcome = unknown[];
+
+function run(action: () => unknown): Outcome {
+  needFunction(action, "fn");
+  try {
+    action();
+    return [];
+  } catch (error) {
+    return [error];
+  }
+}
+
+async function settle(action: unknown): Promise<Outcome> {
+  const promise = typeof action === "function" ? action() : action;
+  if (typeof promise?.then === "function")
+    return promise.then(
+      () => [],
+      (error: unknown) => [error],
+    );
+  if (promise === action) throw invalidType("promiseFn", "of type function or an instance of Promise", action);
+  throw coded(
+    TypeError,
+    "ERR_INVALID_RETURN_VALUE",
+    `Expected instance of Promise to be returned from the "promiseFn" function but got ${inspect(promise)}.`,
+  );
+}
+
+function expectError(outcome: Outcome, operator: string, noun: string, expected: unknown, message?: Message): void {
+  if (typeof expected === "string") [expected, message] = [undefined, expected];
+  if (outcome.length === 0) {
+    const { name } = Object(expected);
+    raise({
+      expected,
+      operator,
+      message: `Missing expected ${noun}${name ? ` (${name})` : ""}${message ? `: ${message}` : "."}`,
+    });
+  }
+  const why = expected === undefined || expected === null ? undefined : mismatch(outcome[0], expected);
+  if (why !== undefined) raise({ actual: outcome[0], expected, operator, message }, why);
+}
+
+function expectNone(outcome: Outcome, operator: string, noun: string, expected: unknown, message?: Message): void {
+  if (outcome.length === 0) return;
+  if (typeof expected === "string") [expected, message] = [undefined, expected];
+  const [actual] = outcome;
+  if (expected && mismatch(actual, expected) !== undefined) throw actual;
+  raise({
+    actual,
+    expected,
+    operator,
+    message: `Got unwanted ${noun}${message ? `: ${message}` : "."}\nActual message: "${Object(actual).message}"`,
+  });
+}
+
+export function throws(action: () => unknown, expected?: unknown, message?: Message): void {
+  expectError(run(action), "throws", "exception", expected, message);
+}
+
+export function doesNotThrow(action: () => unknown, expected?: unknown, message?: Message): void {
+  expectNone(run(action), "doesNotThrow", "exception", expected, message);
+}
+
+export async function rejects(action: unknown, expected?: unknown, message?: Message): Promise<void> {
+  expectError(await settle(action), "rejects", "rejection", expected, message);
+}
+
+export async function doesNotReject(action: unknown, expected?: unknown, message?: Message): Promise<void> {
+  expectNone(await settle(action), "doesNotReject", "rejection", expected, message);
+}
+
+// biome-ignore format: a list
+const shared = {
+  AssertionError, ok, fail, ifError, strictEqual, notStrictEqual, deepStrictEqual, notDeepStrictEqual, match, doesNotMatch, throws,
+  doesNotThrow, rejects, doesNotReject,
+};
+
+export const strict = Object.assign((actual?: unknown, message?: Message) => ok(actual, message), shared, {
+  equal: strictEqual,
+  notEqual: notStrictEqual,
+  deepEqual: deepStrictEqual,
+  notDeepEqual: notDeepStrictEqual,
+});
+Object.assign(strict, { strict });
+
+export default Object.assign(ok, shared, { equal, notEqual, deepEqual, notDeepEqual, strict });

@@ -1,0 +1,57 @@
+// Errors with the codes and the messages of Node, which packages test for.
+import { load } from "dgate:idl";
+
+/** Loads the inspector only if there is an error to describe. */
+export const inspect = (value: unknown, depth = 2): string =>
+  load<typeof import("dgate:console")>("dgate:console").inspect(value, depth);
+
+export type Coded = Error & { code: string };
+
+export const coded = (Type: ErrorConstructor, code: string, message: string): Coded =>
+  Object.assign(new Type(message), { code });
+
+function received(value: unknown): string {
+  if (value === null || value === undefined) return `${value}`;
+  if (typeof value === "function") return `function ${value.name}`;
+  if (typeof value === "object")
+    return value.constructor?.name ? `an instance of ${value.constructor.name}` : inspect(value, -1);
+  const short = typeof value === "string" && value.length > 28 ? `${value.slice(0, 25)}...` : value;
+  return `type ${typeof value} (${inspect(short)})`;
+}
+
+/** `expected` continues the sentence: "of type string", "an instance of Array". */
+export function invalidType(name: string, expected: string, value: unknown): Coded {
+  const subject = name.endsWith(" argument") ? name : `"${name}" ${name.includes(".") ? "property" : "argument"}`;
+  return coded(TypeError, "ERR_INVALID_ARG_TYPE", `The ${subject} must be ${expected}. Received ${received(value)}`);
+}
+
+export const invalidValue = (name: string, value: unknown, reason = "is invalid"): Coded =>
+  coded(TypeError, "ERR_INVALID_ARG_VALUE", `The argument '${name}' ${reason}. Received ${inspect(value)}`);
+
+export function outOfRange(name: string, range: string, value: unknown): Coded {
+  const large = (typeof value === "bigint" || Number.isInteger(value)) && Math.abs(Number(value)) > 2 ** 32;
+  const shown = large ? inspect(value).replace(/\B(?=(\d{3})+n?$)/g, "_") : inspect(value);
+  return coded(
+    RangeError,
+    "ERR_OUT_OF_RANGE",
+    `The value of "${name}" is out of range. It must be ${range}. Received ${shown}`,
+  );
+}
+
+export function needString(value: unknown, name: string): asserts value is string {
+  if (typeof value !== "string") throw invalidType(name, "of type string", value);
+}
+
+export function needFunction(value: unknown, name: string): void {
+  if (typeof value !== "function") throw invalidType(name, "of type function", value);
+}
+
+export function needNumber(value: unknown, name: string): asserts value is number {
+  if (typeof value !== "number") throw invalidType(name, "of type number", value);
+}
+
+export function needInteger(value: unknown, name: string, min = 0, max = 2 ** 32): asserts value is number {
+  needNumber(value, name);
+  if (!Number.isInteger(value)) throw outOfRange(name, "an integer", value);
+  if (value < min || value > max) throw outOfRange(name, `>= ${min} && <= ${max}`, value);
+}

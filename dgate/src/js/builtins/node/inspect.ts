@@ -1,0 +1,274 @@
+// `util.inspect`. The inspector of `console` has no options, calls no code of a module, and limits its output for the
+// log. This one gives the text of Node.
+import { contents } from "dgate:contents";
+import native from "dgate:native";
+import { layout, type Options, plural, quote, type Shape } from "dgate:node/layout";
+import * as types from "dgate:node/types";
+
+const { getOwnPropertyDescriptor: own, getPrototypeOf } = Object;
+const custom = Symbol.for("nodejs.util.inspect.custom");
+
+const defaultOptions: Options = {
+  showHidden: false,
+  depth: 2,
+  colors: false,
+  customInspect: true,
+  maxArrayLength: 100,
+  maxStringLength: 10_000,
+  breakLength: 80,
+  compact: 3,
+  sorted: false,
+  getters: false,
+};
+
+// biome-ignore format: a table
+const COLORS: Record<string, [on: number, off: number]> = {
+  special: [36, 39], number: [33, 39], bigint: [33, 39], boolean: [33, 39], undefined: [90, 39], null: [1, 22], string: [32, 39],
+  symbol: [32, 39], date: [35, 39], regexp: [31, 39],
+};
+
+/** Whether a constructor is a global. */
+export const isBuiltIn = (type: { name?: unknown }): boolean => own(globalThis, String(type.name))?.value === type;
+
+function className(object: object): string | undefined {
+  for (let at = getPrototypeOf(object); at !== null; at = getPrototypeOf(at)) {
+    const type: unknown = own(at, "constructor")?.value;
+    if (typeof type === "function" && type.name !== "") return type.name;
+  }
+  return undefined;
+}
+
+function functionName(value: object, kind = "Function"): string {
+  const { name } = value as { name?: unknown };
+  // The engine keeps no source. Only classes and built-in constructors have a prototype that cannot be replaced.
+  if (own(value, "prototype")?.writable !== false || isBuiltIn(value))
+    return `[${kind}${name ? `: ${name}` : " (anonymous)"}]`;
+  const base = getPrototypeOf(value)?.name;
+  return `[class ${name || "(anonymous)"}${base ? ` extends ${base}` : ""}]`;
+}
+
+function errorText(error: Error, name = "Error"): string {
+  const label = error.name === "Error" && name.endsWith("Error") ? name : error.name;
+  const head = error.message ? `${label}: ${error.message}` : `${label}`;
+  const stack = typeof error.stack === "string" ? `${native.mapStack?.(error.stack) ?? error.stack}`.trimEnd() : "";
+  const frames = stack.search(/^ {4}at /m);
+  return frames < 0 ? `[${stack || head}]` : `${head}\n${stack.slice(frames)}`;
+}
+
+class Inspector {
+  readonly #options: Options;
+  /** The objects around the current value. */
+  readonly #path: object[] = [];
+  readonly #circular = new Map<object, number>();
+  /** The level of the object that was opened last. */
+  #deepest = 0;
+
+  constructor(options: Options) {
+    this.#options = options;
+  }
+
+  readonly #style = (text: string, kind: string): string => {
+    const codes = this.#options.colors && COLORS[kind];
+    return codes ? `\x1b[${codes[0]}m${text}\x1b[${codes[1]}m` : text;
+  };
+
+  value(value: unknown): string {
+    if (typeof value === "string") return this.#string(value);
+    if (value === null) return this.#style("null", "null");
+    if (typeof value === "object" || typeof value === "function") return this.#object(value);
+    return this.#style(
+      Object.is(value, -0) ? "-0" : typeof value === "bigint" ? `${value}n` : String(value),
+      typeof value,
+    );
+  }
+
+  #string(value: string): string {
+    const { maxStringLength, breakLength, compact } = this.#options;
+    const [text, indent] = [value.slice(0, maxStringLength ?? Infinity), this.#path.length * 2];
+    const more = text.length < value.length ? `... ${plural(value.length - text.length, "more character")}` : "";
+    const lines =
+      compact !== true && text.length > Math.max(16, breakLength - indent - 4) ? text.split(/(?<=\n)/) : [text];
+    return lines.map((line) => this.#style(quote(line), "string")).join(` +\n${" ".repeat(indent + 2)}`) + more;
+  }
+
+  #indented = (text: string) => text.replaceAll("\n", `\n${"  ".repeat(this.#path.length)}`);
+
+  #object(value: object): string {
+    const options = this.#options;
+    const level = this.#path.length;
+    const inner = native.peek(value);
+    if (inner?.[0] === "proxy") return inner[1] === undefined ? "<Revoked Proxy>" : this.#object(inner[1]);
+    const method: unknown = options.customInspect && Reflect.get(value, custom);
+    if (typeof method === "function" && method !== inspect && value.constructor?.prototype !== value) {
+      const depth = options.depth === null ? null : options.depth - level;
+      const result = method.call(value, depth, { ...options, depth, stylize: this.#style }, inspect);
+      if (result !== value) return typeof result === "object" ? this.value(result) : this.#indented(`${result}`);
+    }
+    if (this.#path.includes(value)) {
+      if (!this.#circular.has(value)) this.#circular.set(value, this.#circular.size + 1);
+      return this.#style(`[Circular *${this.#circular.get(value)}]`, "special");
+    }
+
+    const name = className(value);
+    const shape = this.#shape(value, name);
+    const keys = this.#keys(value);
+    if (keys.length === 0 && !shape.entries) return shape.alone ? shape.prefix : layout(shape, [], options, 0, 0);
+    if (level > (options.depth ?? Infinity)) return this.#style(`[${name ?? "Object: null prototype"}]`, "special");
+
+    this.#path.push(value);
+    this.#deepest = level;
+    const items = shape.entries?.() ?? [];
+    const properties = keys.map((key) => `${this.#key(value, key)}: ${this.#property(value, key)}`);
+    this.#path.pop();
+    const entries = [...items, ...properties];
+    if (options.sorted && !shape.list) entries.sort(options.sorted === true ? undefined : options.sorted);
+    if (this.#circular.has(value))
+      shape.prefix = `${this.#style(`<ref *${this.#circular.get(value)}>`, "special")} ${shape.prefix}`.trimEnd();
+    return layout(shape, entries, options, level * 2, this.#deepest - level);
+  }
+
+  #keys(value: object): (string | symbol)[] {
+    // The keys of the items of a typed array would need much memory.
+    if (types.isTypedArray(value)) return [];
+    const indexed = Array.isArray(value) || types.isStringObject(value);
+    const hidden = value instanceof Error ? ["cause", "errors"] : [];
+    const keys = Reflect.ownKeys(value).filter((key) => {
+      if (typeof key === "string" && indexed && /^(0|[1-9]\d*)$/.test(key)) return false;
+      if (value instanceof Error && (key === "name" || key === "message" || key === "stack"))
+        return this.#options.showHidden;
+      return this.#options.showHidden || own(value, key)?.enumerable;
+    });
+    return [...keys, ...hidden.filter((key) => Object.hasOwn(value, key) && !keys.includes(key))];
+  }
+
+  #key(value: object, key: string | symbol): string {
+    if (typeof key === "symbol") return `[${this.#style(key.toString(), "symbol")}]`;
+    if (!own(value, key)?.enumerable) return `[${key}]`;
+    return key === "__proto__" ? "['__proto__']" : /^[A-Za-z_]\w*$/.test(key) ? key : this.#style(quote(key), "string");
+  }
+
+  #property(value: object, key: PropertyKey): string {
+    const found = own(value, key) ?? {};
+    if (!found.get && !found.set) return this.value(found.value);
+    const label = found.get && found.set ? "Getter/Setter" : found.get ? "Getter" : "Setter";
+    if (!found.get || !this.#options.getters) return this.#style(`[${label}]`, "special");
+    try {
+      const result: unknown = found.get.call(value);
+      return typeof result === "object" && result !== null
+        ? `[${label}] ${this.value(result)}`
+        : `[${label}: ${this.value(result)}]`;
+    } catch (error) {
+      return `[${label}: <Inspection threw (${(error as Error)?.message})>]`;
+    }
+  }
+
+  #items(list: ArrayLike<unknown>): string[] {
+    const entries = [];
+    let [at, indexes]: [number, number[]?] = [0];
+    while (at < list.length && entries.length < (this.#options.maxArrayLength ?? Infinity)) {
+      if (Object.hasOwn(list, at)) {
+        entries.push(this.#property(list, at++));
+        continue;
+      }
+      indexes ??= Object.keys(list).map(Number);
+      const next = indexes.find((index) => index > at) ?? list.length;
+      entries.push(this.#style(`<${plural(next - at, "empty item")}>`, "undefined"));
+      at = next;
+    }
+    return at < list.length ? [...entries, `... ${plural(list.length - at, "more item")}`] : entries;
+  }
+
+  #some<T>(items: T[], show: (item: T) => string): string[] {
+    const entries = items.slice(0, this.#options.maxArrayLength ?? Infinity).map(show);
+    return entries.length < items.length
+      ? [...entries, `... ${plural(items.length - entries.length, "more item")}`]
+      : entries;
+  }
+
+  #shape(value: object, name: string | undefined): Shape {
+    if (typeof value === "function") return { prefix: this.#style(functionName(value, name), "special"), alone: true };
+    const tag: unknown = Reflect.get(value, Symbol.toStringTag);
+    const titled = (size = "") =>
+      `${name ?? "[Object: null prototype]"}${size}${typeof tag === "string" && tag && tag !== name ? ` [${tag}]` : ""}`;
+    const pair = ([key, item]: unknown[]) => `${this.value(key)} => ${this.value(item)}`;
+
+    if (Array.isArray(value) || types.isTypedArray(value)) {
+      const list = value as unknown[];
+      const prefix = name === "Array" ? "" : titled(`(${list.length})`);
+      const numeric = Array.prototype.slice
+        .call(list, 0, 101)
+        .every((item) => typeof item === "number" || typeof item === "bigint");
+      return { prefix, list: { numeric }, entries: list.length > 0 ? () => this.#items(list) : undefined };
+    }
+    if (types.isMap(value) || types.isSet(value)) {
+      const items = value as Set<unknown[]>;
+      const show = types.isMap(value) ? pair : (item: unknown) => this.value(item);
+      return {
+        prefix: titled(`(${items.size})`),
+        entries: items.size > 0 ? () => this.#some([...items], show) : undefined,
+      };
+    }
+    if (types.isArgumentsObject(value)) return { prefix: "[Arguments]" };
+    if (value instanceof Error) return { prefix: this.#indented(errorText(value, name)), alone: true };
+    if (types.isRegExp(value))
+      return { prefix: this.#style(RegExp.prototype.toString.call(value), "regexp"), alone: true };
+    if (types.isDate(value))
+      return { prefix: this.#style(Date.prototype.toJSON.call(value) ?? "Invalid Date", "date"), alone: true };
+    if (types.isBoxedPrimitive(value)) return { prefix: `[${name}: ${this.value(value.valueOf())}]`, alone: true };
+    const entries = this.#inside(value, pair);
+    return { prefix: !entries && titled() === "Object" ? "" : titled(), entries };
+  }
+
+  /** The entries for the state of a built-in object. */
+  #inside(value: object, pair: (pair: unknown[]) => string): Shape["entries"] {
+    const field = ([key, item]: unknown[]) => `${key}: ${this.value(item)}`;
+    if (types.isWeakMap(value) || types.isWeakSet(value)) return () => [this.#style("<items unknown>", "special")];
+    if (value instanceof DataView)
+      return () => (["byteLength", "byteOffset", "buffer"] as const).map((key) => field([key, value[key]]));
+    if (types.isPromise(value)) {
+      const [state, result] = native.peek(value);
+      return () => [
+        state === "pending"
+          ? this.#style("<pending>", "special")
+          : (state === "rejected" ? "<rejected> " : "") + this.value(result),
+      ];
+    }
+    if (types.isAnyArrayBuffer(value)) {
+      const { byteLength } = value as ArrayBuffer;
+      const shown = new Uint8Array(value as ArrayBuffer).subarray(0, this.#options.maxArrayLength ?? Infinity);
+      const more = shown.length < byteLength ? ` ... ${plural(byteLength - shown.length, "more byte")}` : "";
+      const bytes = Array.from(shown, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+      return () => [
+        `${this.#style("[Uint8Contents]", "special")}: <${bytes}${more}>`,
+        field(["byteLength", byteLength]),
+      ];
+    }
+    const state = contents(value) as { pairs?: unknown[][]; fields: unknown[][]; hidden?: unknown[] } | undefined;
+    if (state === undefined) return undefined;
+    // Such text often goes to the log, so credentials are hidden as in `console`.
+    const entry = (item: unknown[]) =>
+      state.hidden?.includes(item[0]) ? `${this.value(item[0])} => <hidden>` : pair(item);
+    return () => (state.pairs ? this.#some(state.pairs, entry) : state.fields.map(field));
+  }
+}
+
+/** Also takes `showHidden`, `depth` and `colors` as separate arguments. */
+export function inspect(
+  value: unknown,
+  options?: Partial<Options> | boolean | null,
+  depth?: number | null,
+  colors?: boolean,
+): string {
+  const given = Object.entries({
+    depth,
+    colors,
+    ...(typeof options === "boolean" ? { showHidden: options } : options),
+  });
+  return new Inspector({
+    ...inspect.defaultOptions,
+    ...Object.fromEntries(given.filter(([, option]) => option !== undefined)),
+  }).value(value);
+}
+
+inspect.custom = custom;
+inspect.defaultOptions = defaultOptions;

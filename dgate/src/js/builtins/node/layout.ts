@@ -1,0 +1,100 @@
+// How `util.inspect` writes strings, and how it breaks the entries of an object into lines.
+
+export interface Options {
+  showHidden: boolean;
+  depth: number | null;
+  colors: boolean;
+  customInspect: boolean;
+  maxArrayLength: number | null;
+  maxStringLength: number | null;
+  breakLength: number;
+  compact: number | boolean;
+  sorted: boolean | ((a: string, b: string) => number);
+  getters: boolean | string;
+}
+
+/** An object, ready to be written. */
+export interface Shape {
+  /** The text before the bracket, such as `Map(2)` or `[Function: f]`. */
+  prefix: string;
+  /** Whether the prefix is enough if there are no entries. */
+  alone?: boolean;
+  /** For a list: whether its items are numbers, which are aligned to the right. */
+  list?: { numeric: boolean };
+  entries?(): string[];
+}
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: the escape character starts a colour
+export const withoutColors = (text: string): string => text.replace(/\x1b\[[\d;?]*[A-Za-z]/g, "");
+
+export const plural = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? "" : "s"}`;
+
+const ESCAPES: Record<string, string> = {
+  "\n": "\\n",
+  "\t": "\\t",
+  "\r": "\\r",
+  "\b": "\\b",
+  "\f": "\\f",
+  "\\": "\\\\",
+};
+
+export function quote(text: string): string {
+  const mark = !text.includes("'") ? "'" : !text.includes('"') ? '"' : /`|\$\{/.test(text) ? "'" : "`";
+  const body = text.replace(/[\\'\p{Cc}\p{Cs}]/gu, (character) => {
+    if (character === "'") return mark === "'" ? "\\'" : character;
+    const code = character.charCodeAt(0).toString(16);
+    return ESCAPES[character] ?? (code.length > 2 ? `\\u${code}` : `\\x${code.toUpperCase().padStart(2, "0")}`);
+  });
+  return mark + body + mark;
+}
+
+/** Puts many short items into columns, so that they form about a square. */
+function columns(entries: string[], numeric: boolean, room: number, most: number): string[] {
+  const more = /^\.\.\. \d+ more item/.test(entries.at(-1) ?? "") ? entries.slice(-1) : [];
+  const widths = entries.slice(0, entries.length - more.length).map((entry) => withoutColors(entry).length);
+  const total = widths.reduce((sum, width) => sum + width + 2, 0);
+  const cell = widths.reduce((widest, width) => Math.max(widest, width)) + 2;
+  if (cell * 3 >= room || (total / cell <= 5 && cell > 8)) return entries;
+  const typical = Math.max(cell - 3 - Math.sqrt(cell - total / entries.length), 1);
+  // A character is about 2.5 times as high as it is wide.
+  const count = Math.min(Math.round(Math.sqrt((2.5 * widths.length) / typical)), Math.floor(room / cell), most, 15);
+  if (count <= 1) return entries;
+
+  const widest = new Array<number>(count).fill(0);
+  for (const [i, width] of widths.entries()) widest[i % count] = Math.max(widest[i % count] ?? 0, width);
+  const rows: string[] = [];
+  for (const [i, width] of widths.entries()) {
+    const gap = " ".repeat((widest[i % count] ?? 0) - width);
+    const last = i % count === count - 1 || i === widths.length - 1;
+    if (i % count === 0) rows.push("");
+    rows[rows.length - 1] += (numeric ? gap : "") + entries[i] + (last ? "" : `, ${numeric ? "" : gap}`);
+  }
+  return [...rows, ...more];
+}
+
+/** Joins the entries. `levels` is the number of levels of objects inside, and `indent` is that of the closing bracket. */
+export function layout(
+  { prefix, list }: Shape,
+  entries: string[],
+  options: Options,
+  indent: number,
+  levels: number,
+): string {
+  const { breakLength } = options;
+  const compact = options.compact === true ? Infinity : Number(options.compact);
+  const [open, close] = [`${prefix}${prefix && " "}${list ? "[" : "{"}`, list ? "]" : "}"];
+  if (entries.length === 0) return open + close;
+  const grouped = list && entries.length > 6 && typeof options.compact === "number" && compact >= 1;
+  const rows = grouped ? columns(entries, list.numeric, breakLength - indent, compact * 4) : entries;
+  if (rows === entries && levels < compact) {
+    const frame = options.compact === true ? 0 : entries.length + indent + open.length + 10;
+    const line = `${open} ${entries.join(", ")} ${close}`;
+    const width = entries.reduce(
+      (sum, entry) => sum + 1 + (options.colors ? withoutColors(entry) : entry).length,
+      frame,
+    );
+    if (width <= breakLength && !line.includes("\n")) return line;
+  }
+  const start = `\n${" ".repeat(indent)}`;
+  return `${open}${start}  ${rows.join(`,${start}  `)}${start}${close}`;
+}

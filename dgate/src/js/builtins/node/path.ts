@@ -1,0 +1,127 @@
+// `node:path`, for POSIX paths. The working directory is `/`.
+import { invalidType, needString } from "dgate:node/errors";
+
+export const sep = "/";
+export const delimiter = ":";
+
+interface Parsed {
+  root: string;
+  dir: string;
+  base: string;
+  ext: string;
+  name: string;
+}
+
+/** The segments without `.`, and without `..` where it can be resolved. */
+function segments(path: string): string[] {
+  const kept: string[] = [];
+  for (const segment of path.split("/")) {
+    if (segment === "" || segment === ".") continue;
+    if (segment !== "..") kept.push(segment);
+    else if (kept.length > 0 && kept.at(-1) !== "..") kept.pop();
+    else if (path[0] !== "/") kept.push(segment);
+  }
+  return kept;
+}
+
+/** Where the last segment starts and ends. Slashes at the end do not count. */
+function last(path: string): [start: number, end: number] {
+  needString(path, "path");
+  let end = path.length;
+  while (path[end - 1] === "/") end--;
+  return [end === 0 ? 0 : path.lastIndexOf("/", end - 1) + 1, end];
+}
+
+export function isAbsolute(path: string): boolean {
+  needString(path, "path");
+  return path[0] === "/";
+}
+
+export function normalize(path: string): string {
+  const root = isAbsolute(path) ? "/" : "";
+  const body = segments(path).join("/");
+  if (root && !body) return root;
+  return root + (body || ".") + (path.endsWith("/") ? "/" : "");
+}
+
+export function join(...paths: string[]): string {
+  for (const path of paths) needString(path, "path");
+  return normalize(paths.filter(Boolean).join("/"));
+}
+
+export function resolve(...paths: string[]): string {
+  let joined = "";
+  for (let i = paths.length - 1; i >= 0 && joined[0] !== "/"; i--) {
+    needString(paths[i], `paths[${i}]`);
+    if (paths[i]) joined = `${paths[i]}/${joined}`;
+  }
+  return `/${segments(`/${joined}`).join("/")}`;
+}
+
+export function relative(from: string, to: string): string {
+  needString(from, "from");
+  needString(to, "to");
+  const [source, target] = [segments(`/${from}`), segments(`/${to}`)];
+  let shared = 0;
+  while (shared < source.length && source[shared] === target[shared]) shared++;
+  return [...source.slice(shared).fill(".."), ...target.slice(shared)].join("/");
+}
+
+export function dirname(path: string): string {
+  const [start] = last(path);
+  if (start <= 1) return isAbsolute(path) ? "/" : ".";
+  return start === 2 && isAbsolute(path) ? "//" : path.slice(0, start - 1);
+}
+
+export function basename(path: string, suffix = ""): string {
+  needString(suffix, "suffix");
+  const [start, end] = last(path);
+  const base = path.slice(start, end);
+  if (suffix === path) return "";
+  return suffix && suffix !== base && base.endsWith(suffix) ? base.slice(0, -suffix.length) : base;
+}
+
+export function extname(path: string): string {
+  const base = basename(path);
+  const dot = base.lastIndexOf(".");
+  return dot <= 0 || base === ".." ? "" : base.slice(dot);
+}
+
+export function parse(path: string): Parsed {
+  const [start, end] = last(path);
+  const [root, base, ext] = [isAbsolute(path) ? "/" : "", path.slice(start, end), extname(path)];
+  return {
+    root,
+    dir: start > 1 ? path.slice(0, start - 1) : root,
+    base,
+    ext,
+    name: base.slice(0, base.length - ext.length),
+  };
+}
+
+export function format(parts: Partial<Parsed>): string {
+  if (typeof parts !== "object" || parts === null) throw invalidType("pathObject", "of type object", parts);
+  const { root, name, ext } = parts;
+  const dir = parts.dir || root;
+  const base = parts.base || `${name || ""}${ext && ext[0] !== "." ? "." : ""}${ext || ""}`;
+  return dir ? `${dir}${dir === root ? "" : "/"}${base}` : base;
+}
+
+export const toNamespacedPath = (path: string): string => path;
+
+export const posix = {
+  sep,
+  delimiter,
+  isAbsolute,
+  normalize,
+  join,
+  resolve,
+  relative,
+  dirname,
+  basename,
+  extname,
+  parse,
+  format,
+  toNamespacedPath,
+};
+export default Object.assign(posix, { posix });

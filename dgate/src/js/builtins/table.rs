@@ -1,0 +1,66 @@
+//! The list of all built-in modules. User modules can import `dgate`, `dgate/state` and the other names with a slash,
+//! and the modules of Node. Names that start with `dgate:` are internal.
+
+use super::builtin::Builtin;
+use super::{cache, caches, crypto, fetch, host, html, intl, node, secrets, state, web, workers};
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// The module that imports all modules that are not optional. It exports the functions that Rust calls.
+pub(super) const RUNTIME: &str = "dgate:runtime";
+
+/// Only tests may import this module. Its native functions are in `testing`.
+pub(crate) const TEST: &str = "dgate/test";
+
+/// A slot installs their native functions in this order.
+#[rustfmt::skip]
+const BASE: &[Builtin] = &[
+    Builtin::new("dgate:native", "", "export default globalThis.__native; delete globalThis.__native;"),
+    module!(RUNTIME, "runtime.js").natives(&[host::install, fetch::install]),
+    module!("dgate:stack", "stack.js"),
+    module!("dgate:timers", "timers.js"),
+    module!("dgate:idl", "web/idl.js"),
+    module!("dgate:contents", "web/contents.js").optional(),
+    module!("dgate:console", "web/console.js").optional().hints(&["console", "reportError"]),
+    module!("dgate:url", "web/url.js"),
+    module!("dgate:encoding", "web/encoding.js"),
+    module!("dgate:events", "web/events.js"),
+    module!("dgate:clone", "web/clone.js").optional().hints(&["structuredClone"]),
+    module!("dgate:queue", "web/queue.js"),
+    module!("dgate:writable", "web/writable.js").optional().hints(&["WritableStream"]),
+    module!("dgate:streams", "web/streams.js"),
+    module!("dgate:transform", "web/transform.js").optional().hints(&["TransformStream"]),
+    module!("dgate:finalization", "web/finalization.js").optional().hints(&["FinalizationRegistry"]),
+    module!("dgate:web", "web/web.js").natives(&[web::install]),
+    module!("dgate", "dgate.js").public(),
+    module!("dgate/cache", "cache.js").natives(&[cache::install]).public(),
+    module!("dgate/secrets", "secrets.js").natives(&[secrets::install]).public(),
+    module!("dgate/state", "state.js").natives(&[state::install]).public(),
+    #[cfg(feature = "cli")]
+    module!(TEST, "test.js").optional().public(),
+];
+
+pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
+    let lists = [
+        BASE,
+        caches::PARTS,
+        crypto::PARTS,
+        html::PARTS,
+        intl::PARTS,
+        node::PARTS,
+        web::PARTS,
+        workers::PARTS,
+    ];
+    lists.into_iter().flatten()
+}
+
+/// Finds a module by its name, or by its name in Node.
+pub(super) fn find(name: &str) -> Option<&'static Builtin> {
+    static NAMES: LazyLock<HashMap<&str, &Builtin>> =
+        LazyLock::new(|| all().map(|module| (module.name, module)).collect());
+    let of_node = || {
+        let name = name.strip_prefix("node:").unwrap_or(name);
+        all().find(|module| module.node == Some(name))
+    };
+    NAMES.get(name).copied().or_else(of_node)
+}

@@ -1,0 +1,237 @@
+//! Native functions of `compression.ts`: the formats gzip, deflate and deflate-raw, in steps of a limited size.
+//!
+//! The gzip types of `flate2` do not fit. Its writers have no limit for their output, and its readers keep output back
+//! until more input arrives. So this file reads and writes the header and the trailer itself (RFC 1952).
+
+use crate::js::engine::json::late;
+use crate::js::engine::raw::{self, Charge};
+use crate::js::engine::text::Text;
+use crate::js::engine::vm::vm;
+use flate2::{Compress, Compression, Crc, Decompress, FlushCompress, FlushDecompress, Status};
+use rquickjs::class::Trace;
+use rquickjs::function::Func;
+use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, Value};
+
+/// The most output of one step.
+const PIECE: usize = 64 * 1024;
+
+/// The memory of the tables and windows of a compressor and of a decompressor.
+const COMPRESSOR: usize = 320 * 1024;
+const DECOMPRESSOR: usize = 48 * 1024;
+
+/// Deflate, without a name and a time, from an unknown system.
+const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
+
+/// The longest gzip header. Its extra field alone may have 64 KiB.
+const MAX_HEADER: usize = 128 * 1024;
+
+const DAMAGED: &str = "the compressed data is invalid";
+
+type Step<T> = std::result::Result<T, &'static str>;
+
+/// Installs `codec`.
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("codec", Func::from(codec))
+}
+
+fn codec(ctx: Ctx<'_>, Text(format): Text, compresses: bool) -> Result<Class<'_, Codec>> {
+    let size = if compresses { COMPRESSOR } else { DECOMPRESSOR };
+    let charge = vm(&ctx)?.charge(&ctx, size)?;
+    let state = Some((State::new(&format, compresses), charge));
+    Class::instance(ctx, Codec { state })
+}
+
+/// The state of a stream. It is in a closure, so modules cannot access it.
+#[derive(Trace, JsLifetime)]
+#[rquickjs::class]
+pub(crate) struct Codec {
+    #[qjs(skip_trace)]
+    state: Option<(State, Charge)>,
+}
+
+#[rquickjs::methods]
+impl Codec {
+    /// Returns `{read, output, ended}`. `last` says that no input follows.
+    fn step<'js>(&mut self, ctx: Ctx<'js>, input: Value<'js>, last: bool) -> Result<Object<'js>> {
+        if vm(&ctx)?.clock.over() {
+            return Err(late(&ctx));
+        }
+        let Some((state, _)) = &mut self.state else {
+            return Err(Exception::throw_type(&ctx, "the stream has ended"));
+        };
+        let input = raw::copy_bytes(&input).unwrap_or_default();
+        let mut output = Vec::with_capacity(PIECE);
+        let read = state
+            .step(&input, &mut output, last)
+            .map_err(|message| Exception::throw_type(&ctx, message))?;
+        let result = Object::new(ctx.clone())?;
+        result.set("read", read)?;
+        result.set("output", raw::bytes_array(&ctx, &output)?)?;
+        result.set("ended", state.stage == Stage::End)?;
+        Ok(result)
+    }
+
+    /// Frees the memory at once, because the collector of the engine does not know its size.
+    fn free(&mut self) {
+        self.state = None;
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Header,
+    Data,
+    Trailer,
+    End,
+}
+
+enum Direction {
+    Compress(Compress),
+    Decompress(Decompress),
+}
+
+struct State {
+    direction: Direction,
+    stage: Stage,
+    /// The checksum of the plain data. Only gzip has one.
+    crc: Option<Crc>,
+    /// The part of the header or trailer that has arrived.
+    frame: Vec<u8>,
+}
+
+impl State {
+    fn new(format: &str, compresses: bool) -> Self {
+        let (is_gzip, is_zlib) = (format == "gzip", format == "deflate");
+        Self {
+            direction: match compresses {
+                true => Direction::Compress(Compress::new(Compression::default(), is_zlib)),
+                false => Direction::Decompress(Decompress::new(is_zlib)),
+            },
+            stage: if is_gzip { Stage::Header } else { Stage::Data },
+            crc: is_gzip.then(Crc::new),
+            frame: Vec::new(),
+        }
+    }
+
+    /// Works on the current stage, and returns how much of the input it has read. `output` is empty and does not grow.
+    fn step(&mut self, input: &[u8], output: &mut Vec<u8>, last: bool) -> Step<usize> {
+        let compresses = matches!(self.direction, Direction::Compress(_));
+        match self.stage {
+            Stage::Header if compresses => {
+                output.extend(HEADER);
+                self.stage = Stage::Data;
+                self.data(input, output, last)
+            }
+            Stage::Header => self.read_header(input),
+            Stage::Data => self.data(input, output, last),
+            Stage::Trailer if compresses => {
+                output.extend(self.trailer());
+                self.stage = Stage::End;
+                Ok(0)
+            }
+            Stage::Trailer => self.read_trailer(input),
+            Stage::End if input.is_empty() => Ok(0),
+            Stage::End => Err("there are more bytes after the end of the compressed data"),
+        }
+    }
+
+    fn data(&mut self, input: &[u8], output: &mut Vec<u8>, last: bool) -> Step<usize> {
+        let (status, read, plain) = match &mut self.direction {
+            Direction::Compress(compress) => {
+                let before = compress.total_in();
+                let flush = match last {
+                    true => FlushCompress::Finish,
+                    false => FlushCompress::None,
+                };
+                let status = compress.compress_vec(input, output, flush);
+                let read = (compress.total_in() - before) as usize;
+                (status.ok(), read, input.get(..read).unwrap_or_default())
+            }
+            Direction::Decompress(decompress) => {
+                let before = decompress.total_in();
+                let status = decompress.decompress_vec(input, output, FlushDecompress::None);
+                let read = (decompress.total_in() - before) as usize;
+                (status.ok(), read, output.as_slice())
+            }
+        };
+        if let Some(crc) = &mut self.crc {
+            crc.update(plain);
+        }
+        if status.ok_or(DAMAGED)? == Status::StreamEnd {
+            self.stage = match self.crc {
+                Some(_) => Stage::Trailer,
+                None => Stage::End,
+            };
+        }
+        Ok(read)
+    }
+
+    fn read_header(&mut self, input: &[u8]) -> Step<usize> {
+        let before = self.frame.len();
+        self.frame.extend(input);
+        let is_gzip = self.frame.iter().zip(&HEADER[..3]).all(|(a, b)| a == b);
+        if !is_gzip || self.frame.get(3).is_some_and(|flags| *flags >= 0x20) {
+            return Err("the data does not start with a gzip header");
+        }
+        let Some(length) = header_length(&self.frame) else {
+            return match self.frame.len() > MAX_HEADER {
+                true => Err("the gzip header is longer than 128 KiB"),
+                false => Ok(input.len()),
+            };
+        };
+        let frame = std::mem::take(&mut self.frame);
+        if frame[3] & HAS_CHECKSUM != 0 {
+            let (header, sum) = frame[..length].split_at(length - 2);
+            let mut crc = Crc::new();
+            crc.update(header);
+            if crc.sum().to_le_bytes()[..2] != *sum {
+                return Err("the checksum of the gzip header is wrong");
+            }
+        }
+        self.stage = Stage::Data;
+        Ok(length - before)
+    }
+
+    fn trailer(&self) -> Vec<u8> {
+        let numbers = self.crc.iter().flat_map(|crc| [crc.sum(), crc.amount()]);
+        numbers.flat_map(u32::to_le_bytes).collect()
+    }
+
+    fn read_trailer(&mut self, input: &[u8]) -> Step<usize> {
+        let expected = self.trailer();
+        let read = input.len().min(expected.len() - self.frame.len());
+        self.frame.extend(&input[..read]);
+        if !expected.starts_with(&self.frame) {
+            return Err("the checksum or the length of the gzip data is wrong");
+        }
+        if self.frame.len() == expected.len() {
+            self.stage = Stage::End;
+        }
+        Ok(read)
+    }
+}
+
+/// The flags of a gzip header.
+const HAS_CHECKSUM: u8 = 2;
+const HAS_EXTRA: u8 = 4;
+const HAS_NAME: u8 = 8;
+const HAS_COMMENT: u8 = 16;
+
+/// The length of the gzip header at the start of `bytes`. `None` if it is incomplete.
+fn header_length(bytes: &[u8]) -> Option<usize> {
+    let flags = *bytes.get(3)?;
+    let mut length = HEADER.len();
+    if flags & HAS_EXTRA != 0 {
+        let extra = bytes.get(length..)?.first_chunk()?;
+        length += 2 + usize::from(u16::from_le_bytes(*extra));
+    }
+    for text in [HAS_NAME, HAS_COMMENT] {
+        if flags & text != 0 {
+            length += memchr::memchr(0, bytes.get(length..)?)? + 1;
+        }
+    }
+    if flags & HAS_CHECKSUM != 0 {
+        length += 2;
+    }
+    (length <= bytes.len()).then_some(length)
+}

@@ -1,0 +1,106 @@
+// `FormData` (WHATWG XMLHttpRequest §4), and its form as a body. `body.ts` parses one.
+import { need, tag, usv } from "dgate:idl";
+import { bytesIn, EXTRACT, encode, type File, fileOf, isBlob, isFile, join } from "dgate:web/blob";
+
+type Value = string | File;
+type Entry = [name: string, value: Value];
+
+function entryOf(args: unknown[], what: string): Entry {
+  need(args, 2, what);
+  const [name, value, filename] = [usv(args[0]), args[1], args[2]];
+  if (!isBlob(value)) {
+    // Libraries pass on a file name that they did not get.
+    if (filename !== undefined) throw new TypeError(`the value for ${what} must be a Blob if there is a file name`);
+    return [name, usv(value)];
+  }
+  if (isFile(value) && filename === undefined) return [name, value];
+  const time = isFile(value) ? value.lastModified : undefined;
+  return [name, fileOf(bytesIn(value), filename === undefined ? "blob" : usv(filename), value.type, time)];
+}
+
+function nameOf(args: unknown[], what: string): string {
+  need(args, 1, what);
+  return usv(args[0]);
+}
+
+const lines = (text: string) => text.replace(/\r\n?|\n/g, "\r\n");
+const quoted = (name: string) => `"${name.replace(/["\r\n]/g, encodeURIComponent)}"`;
+
+/** The `multipart/form-data` encoding of HTML. */
+function multipart(entries: readonly Entry[]): [Uint8Array, string] {
+  // Nobody who provides a value must be able to guess the boundary.
+  const boundary = `----formdata${crypto.randomUUID().replaceAll("-", "")}`;
+  const parts: Uint8Array[] = [];
+  let text = "";
+  for (const [name, value] of entries) {
+    text += `--${boundary}\r\nContent-Disposition: form-data; name=${quoted(lines(name))}`;
+    if (typeof value === "string") {
+      text += `\r\n\r\n${lines(value)}\r\n`;
+      continue;
+    }
+    const type = value[EXTRACT]()[1] || "application/octet-stream";
+    parts.push(encode(`${text}; filename=${quoted(value.name)}\r\nContent-Type: ${type}\r\n\r\n`), bytesIn(value));
+    text = "\r\n";
+  }
+  parts.push(encode(`${text}--${boundary}--\r\n`));
+  return [join(parts), `multipart/form-data; boundary=${boundary}`];
+}
+
+export class FormData {
+  #entries: Entry[] = [];
+
+  constructor(form: undefined = undefined) {
+    if (form !== undefined) throw new TypeError("FormData takes no argument: add the fields with append");
+  }
+  append(...args: unknown[]): void {
+    this.#entries.push(entryOf(args, "append"));
+  }
+  set(...args: unknown[]): void {
+    const entry = entryOf(args, "set");
+    const first = this.#entries.findIndex(([name]) => name === entry[0]);
+    if (first < 0) this.#entries.push(entry);
+    else this.#entries = this.#entries.with(first, entry).filter(([name], at) => at === first || name !== entry[0]);
+  }
+  delete(...args: unknown[]): void {
+    const wanted = nameOf(args, "delete");
+    this.#entries = this.#entries.filter(([name]) => name !== wanted);
+  }
+  get(...args: unknown[]): Value | null {
+    const wanted = nameOf(args, "get");
+    return this.#entries.find(([name]) => name === wanted)?.[1] ?? null;
+  }
+  getAll(...args: unknown[]): Value[] {
+    const wanted = nameOf(args, "getAll");
+    return this.#entries.filter(([name]) => name === wanted).map(([, value]) => value);
+  }
+  has(...args: unknown[]): boolean {
+    const wanted = nameOf(args, "has");
+    return this.#entries.some(([name]) => name === wanted);
+  }
+  /** Sees changes that are made during the iteration. */
+  *#each<T>(pick: (entry: Entry) => T): Generator<T> {
+    for (let at = 0; at < this.#entries.length; at++) yield pick(this.#entries[at]);
+  }
+  entries(): IterableIterator<Entry> {
+    return this.#each(([name, value]) => [name, value]);
+  }
+  keys(): IterableIterator<string> {
+    return this.#each(([name]) => name);
+  }
+  values(): IterableIterator<Value> {
+    return this.#each(([, value]) => value);
+  }
+  forEach(callback: (value: Value, name: string, form: FormData) => void, self: unknown = undefined): void {
+    if (typeof callback !== "function") throw new TypeError("forEach needs a function");
+    for (const [name, value] of this.#each((entry) => entry)) callback.call(self, value, name, this);
+  }
+  [EXTRACT](): [Uint8Array, string] {
+    return multipart(this.#entries);
+  }
+}
+Object.defineProperty(FormData.prototype, Symbol.iterator, {
+  value: FormData.prototype.entries,
+  writable: true,
+  configurable: true,
+});
+tag(FormData);

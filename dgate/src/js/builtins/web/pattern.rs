@@ -1,0 +1,106 @@
+//! Native functions of `pattern.ts` for `URLPattern`, based on the crate `urlpattern`.
+//!
+//! The crate turns a pattern into regular expressions. The engine runs them, so that the limit `cpu` applies.
+
+use crate::js::engine::json::late;
+use crate::js::engine::text::JsonText;
+use crate::js::engine::vm::vm;
+use regex::RegexBuilder;
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Exception, Object, Result};
+use serde::Serialize;
+use std::panic::{UnwindSafe, catch_unwind};
+use urlpattern::quirks::{self, StringOrInit, UrlPatternInit};
+use urlpattern::regexp::RegExp;
+use urlpattern::{Error, RegexSyntax, UrlPatternOptions};
+
+/// The longest pattern. The time of the parser grows with the square of the number of groups.
+const MAX_PATTERN: usize = 16 * 1024;
+
+/// The memory of the compiled expression for a protocol.
+const MAX_PROTOCOL: usize = 256 * 1024;
+
+/// Installs `compile` and `components`. Both take and return JSON.
+pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("compile", Func::from(compile))?;
+    native.set("components", Func::from(components))
+}
+
+/// The source of a regular expression of JavaScript.
+struct Source(String);
+
+impl RegExp for Source {
+    fn syntax() -> RegexSyntax {
+        RegexSyntax::EcmaScript
+    }
+
+    fn parse(pattern: &str, _: &str, _: bool) -> std::result::Result<Self, ()> {
+        Ok(Self(pattern.to_owned()))
+    }
+
+    /// The parser only asks whether the protocol matches one of six short names, such as `https`.
+    fn matches<'a>(&self, text: &'a str) -> Option<Vec<Option<&'a str>>> {
+        let regex = RegexBuilder::new(&self.0).size_limit(MAX_PROTOCOL).build();
+        regex.ok()?.is_match(text).then(Vec::new)
+    }
+
+    fn pattern_string(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Parses `[pattern, base]`, and returns the normal form, the expression and the group names of each component.
+fn compile(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
+    if json.len() > MAX_PATTERN {
+        return Err(Exception::throw_type(
+            &ctx,
+            "invalid URL pattern: it is longer than 16 KiB",
+        ));
+    }
+    let (input, base): (StringOrInit, Option<String>) =
+        serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
+    guarded(&ctx, move || {
+        let init = match input {
+            // The function for both forms would check the protocol in the syntax of Rust.
+            StringOrInit::String(text) => {
+                let base = base.map(|base| base.parse()).transpose();
+                let base = base.map_err(Error::Url)?;
+                urlpattern::UrlPatternInit::parse_constructor_string::<Source>(&text, base)?
+            }
+            init => quirks::process_construct_pattern_input(init, base.as_deref())?,
+        };
+        let options = UrlPatternOptions {
+            regex_syntax: RegexSyntax::EcmaScript,
+            ignore_case: false,
+        };
+        quirks::parse_pattern::<Source>(init, options)
+    })
+}
+
+/// Normalises the components of a URL that is given as an object. The result is null if they are invalid.
+fn components(ctx: Ctx<'_>, JsonText(json): JsonText) -> Result<String> {
+    let init: UrlPatternInit = serde_json::from_str(&json).map_err(|_| rquickjs::Error::Unknown)?;
+    guarded(&ctx, move || {
+        let input = quirks::process_match_input(StringOrInit::Init(init), None)?;
+        Ok(input.and_then(|(input, _)| quirks::parse_match_input(input)))
+    })
+}
+
+/// Runs a function of the crate, which has assertions about its input. A failed one must not end the engine.
+fn guarded<T: Serialize>(
+    ctx: &Ctx<'_>,
+    run: impl FnOnce() -> std::result::Result<T, Error> + UnwindSafe,
+) -> Result<String> {
+    if vm(ctx)?.clock.over() {
+        return Err(late(ctx));
+    }
+    let reason = match catch_unwind(run) {
+        Ok(Ok(value)) => {
+            return serde_json::to_string(&value).map_err(|_| rquickjs::Error::Unknown);
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it cannot be parsed".to_owned(),
+    };
+    let message = format!("invalid URL pattern: {reason}");
+    Err(Exception::throw_type(ctx, &message))
+}

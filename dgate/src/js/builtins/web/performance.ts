@@ -1,0 +1,29 @@
+// `performance` and its class (W3C High Resolution Time).
+import { EventTarget } from "dgate:events";
+import { tag } from "dgate:idl";
+import native from "dgate:native";
+
+const now: () => number = native.now;
+// The engine's own `timeOrigin` is a value of the monotonic clock, and cannot be changed.
+const origin = Date.now() - now();
+let exists = false;
+
+export class Performance extends EventTarget {
+  constructor() {
+    if (exists) throw new TypeError("Illegal constructor");
+    super();
+    exists = true;
+  }
+  get timeOrigin(): number {
+    return origin;
+  }
+  now(): number {
+    return now();
+  }
+  toJSON(): { timeOrigin: number } {
+    return { timeOrigin: origin };
+  }
+}
+tag(Performance);
+
+export const performance = new Performance();

@@ -1,0 +1,178 @@
+// The events of the global object: `fetch` and `scheduled` for the older form of Workers, `unhandledrejection` and `error`.
+import { dictionary, need, tag } from "dgate:idl";
+import { type Env, expose } from "dgate:workers/env";
+
+type Listener = Parameters<EventTarget["addEventListener"]>[1];
+interface Context {
+  waitUntil(work: unknown): void;
+  passThroughOnException(): void;
+  next(request: Request): Promise<Response>;
+}
+interface Trigger {
+  cron: string;
+  scheduledTime: number;
+}
+interface ErrorEventInit extends EventInit {
+  message?: string;
+  filename?: string;
+  lineno?: number;
+  colno?: number;
+  error?: unknown;
+}
+
+export class ErrorEvent extends Event {
+  readonly #fields: Required<Omit<ErrorEventInit, keyof EventInit>>;
+
+  constructor(...args: [type: string, init?: ErrorEventInit]) {
+    super(...args);
+    const { message = "", filename = "", lineno = 0, colno = 0, error } = dictionary(args[1], "event options");
+    this.#fields = { message: `${message}`, filename: `${filename}`, lineno: lineno >>> 0, colno: colno >>> 0, error };
+  }
+  get message() {
+    return this.#fields.message;
+  }
+  get filename() {
+    return this.#fields.filename;
+  }
+  get lineno() {
+    return this.#fields.lineno;
+  }
+  get colno() {
+    return this.#fields.colno;
+  }
+  get error() {
+    return this.#fields.error;
+  }
+}
+
+export class PromiseRejectionEvent extends Event {
+  readonly #promise: object;
+  readonly #reason: unknown;
+
+  constructor(type: string, init: EventInit & { promise: object; reason?: unknown }) {
+    super(type, init);
+    if (Object(init?.promise) !== init?.promise)
+      throw new TypeError("PromiseRejectionEvent needs the option `promise`");
+    [this.#promise, this.#reason] = [init.promise, init.reason];
+  }
+  get promise() {
+    return this.#promise;
+  }
+  get reason() {
+    return this.#reason;
+  }
+}
+
+class ExtendableEvent extends Event {
+  readonly #context: Context;
+
+  constructor(type: string, context: Context) {
+    super(type);
+    this.#context = context;
+  }
+  waitUntil(work: unknown) {
+    this.#context.waitUntil(work);
+  }
+}
+
+class FetchEvent extends ExtendableEvent {
+  readonly request: Request;
+  readonly #context: Context;
+  #response: { given: unknown } | undefined;
+  #isOver = false;
+
+  private constructor(request: Request, context: Context) {
+    super("fetch", context);
+    [this.request, this.#context] = [request, context];
+  }
+  respondWith(response: unknown) {
+    if (this.#isOver || this.#response) {
+      const message = "respondWith must be called once, before the listener returns or waits";
+      throw new DOMException(message, "InvalidStateError");
+    }
+    this.#response = { given: response };
+  }
+  passThroughOnException() {
+    this.#context.passThroughOnException();
+  }
+
+  /** The first listener that responds is the last one that is called. */
+  static handle(request: Request, _: Env, context: Context): unknown {
+    expose();
+    const event = new FetchEvent(request, context);
+    for (const listener of [...handlers.fetch]) {
+      call(listener, event);
+      if (event.#response) return event.#response.given;
+    }
+    event.#isOver = true;
+    return context.next(request);
+  }
+}
+
+class ScheduledEvent extends ExtendableEvent {
+  noRetry() {}
+
+  static handle({ cron, scheduledTime }: Trigger, _: Env, context: Context): unknown {
+    const event = Object.assign(new ScheduledEvent("scheduled", context), { cron, scheduledTime });
+    return Promise.all([...handlers.scheduled].map((listener) => call(listener, event)));
+  }
+}
+
+for (const type of [ErrorEvent, PromiseRejectionEvent, FetchEvent, ScheduledEvent]) tag(type as never);
+
+/** An exception of these listeners fails the request or the run, so no `EventTarget` may catch it. */
+const handlers = { fetch: new Set<Listener>(), scheduled: new Set<Listener>() };
+const target = new EventTarget();
+
+const call = (listener: Listener, event: Event): unknown =>
+  typeof listener === "function" ? listener.call(globalThis, event) : listener?.handleEvent(event);
+
+const listenersOf = (type: string) => (type === "fetch" || type === "scheduled" ? handlers[type] : undefined);
+
+let reports = false;
+
+/** Lets `reportError` dispatch an event before it writes to the log. */
+function dispatchErrors() {
+  const log = reportError;
+  let isReporting = false;
+  reports = true;
+  Reflect.set(globalThis, "reportError", (error: unknown) => {
+    if (isReporting) return log(error);
+    isReporting = true;
+    try {
+      const message = error instanceof Error ? error.message : String(error);
+      if (target.dispatchEvent(new ErrorEvent("error", { cancelable: true, message, error }))) log(error);
+    } finally {
+      isReporting = false;
+    }
+  });
+}
+
+export function addEventListener(...args: Parameters<EventTarget["addEventListener"]>): void {
+  need(args, 2, "addEventListener");
+  const own = listenersOf(args[0]);
+  if (args[0] === "error" && !reports) dispatchErrors();
+  if (own === undefined) {
+    target.addEventListener(...args);
+  } else if (args[1]) {
+    own.add(args[1]);
+    expose();
+  }
+}
+
+export function removeEventListener(...args: Parameters<EventTarget["removeEventListener"]>): void {
+  listenersOf(args[0])?.delete(args[1]);
+  target.removeEventListener(...args);
+}
+
+export const dispatchEvent = (event: Event): boolean => target.dispatchEvent(event);
+
+/** The handler that stands for the listeners of this type, if there are any. */
+export function handler(type: keyof typeof handlers) {
+  if (handlers[type].size === 0) return undefined;
+  return type === "fetch" ? FetchEvent.handle : ScheduledEvent.handle;
+}
+
+/** Returns whether the rejection should be logged. */
+export const rejected = (promise: object, reason: unknown): boolean =>
+  target.dispatchEvent(new PromiseRejectionEvent("unhandledrejection", { cancelable: true, promise, reason }));

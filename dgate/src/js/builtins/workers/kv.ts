@@ -1,0 +1,169 @@
+// A collection in `env`, with the methods of a KV namespace of Workers.
+//
+// A plain text is stored as a JSON string. A value that is binary, expires or has metadata is stored as
+// `{"$kv": {"expiration", "metadata"}, "text" or "base64"}`. Any other document is read as its JSON text.
+import { bytesOf, natives, tag, usv } from "dgate:idl";
+import native from "dgate:native";
+
+type Kind = "text" | "json" | "arrayBuffer" | "stream";
+type GetOptions = Kind | { type?: Kind } | undefined;
+interface PutOptions {
+  expiration?: number | null;
+  expirationTtl?: number | null;
+  metadata?: unknown;
+}
+interface ListOptions {
+  prefix?: string | null;
+  limit?: number | null;
+  cursor?: string | null;
+}
+interface About {
+  expiration?: number;
+  metadata?: unknown;
+}
+interface Wrapped {
+  $kv: About;
+  text?: string;
+  base64?: string;
+}
+interface Keys {
+  items: { name: string; about: About | null }[];
+  next?: string;
+}
+
+const { keys } = natives<{ keys(name: string, prefix: string, limit: number, cursor?: string): Promise<Keys> }>(
+  "dgate:workers/kv",
+);
+
+/** The most keys of a page, and of one `get`. */
+const [PAGE, BULK] = [1000, 100];
+/** The most bytes of a value, which is a document, and of metadata. */
+const [LARGEST, METADATA] = [1024 * 1024, 1024];
+
+/** An error from Rust has no position in a module, so it gets the stack of the call. */
+function placed<T>(asked: Promise<T>): Promise<T> {
+  const { stack } = new Error();
+  return asked.catch((error) => {
+    error.stack = stack;
+    throw error;
+  });
+}
+
+function keyOf(key: unknown): string {
+  const text = usv(key);
+  if (text === "") throw new TypeError("the key is empty");
+  return text;
+}
+
+function kindOf(options: GetOptions): Kind {
+  const kind = (typeof options === "object" ? options?.type : options) ?? "text";
+  if (["text", "json", "arrayBuffer", "stream"].includes(kind)) return kind;
+  throw new TypeError(`unknown type \`${kind}\`: use text, json, arrayBuffer or stream`);
+}
+
+function unwrap(json: string): { value: string | Uint8Array<ArrayBuffer>; about: About } {
+  const data = JSON.parse(json);
+  if (typeof data === "string") return { value: data, about: {} };
+  if (typeof data?.$kv !== "object" || data.$kv === null) return { value: json, about: {} };
+  const { $kv: about, text, base64 } = data as Wrapped;
+  return { value: text ?? Uint8Array.fromBase64(base64 ?? ""), about };
+}
+
+function convert(value: string | Uint8Array<ArrayBuffer>, kind: Kind): unknown {
+  if (kind === "text" || kind === "json") {
+    const text = typeof value === "string" ? value : new TextDecoder().decode(value);
+    return kind === "json" ? JSON.parse(text) : text;
+  }
+  const bytes = typeof value === "string" ? new TextEncoder().encode(value) : value;
+  return kind === "stream" ? new Response(bytes).body : bytes.slice().buffer;
+}
+
+async function collect(stream: ReadableStream<Uint8Array>): Promise<Uint8Array> {
+  const all = new Uint8Array(new ArrayBuffer(0, { maxByteLength: LARGEST }));
+  for await (const chunk of stream) {
+    const [bytes, at] = [bytesOf(chunk, "a chunk of the value"), all.length];
+    if (at + bytes.length > LARGEST) {
+      throw Object.assign(new Error(`the value has more than ${LARGEST} bytes`), { code: "too_large" });
+    }
+    all.buffer.resize(at + bytes.length);
+    all.set(bytes, at);
+  }
+  return all;
+}
+
+async function contentOf(value: unknown): Promise<Omit<Wrapped, "$kv">> {
+  if (value instanceof ReadableStream) return { base64: (await collect(value)).toBase64() };
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
+    return { base64: bytesOf(value, "the value").toBase64() };
+  }
+  if (["string", "number", "boolean", "bigint"].includes(typeof value)) return { text: usv(value) };
+  throw new TypeError("the value must be a text, bytes or a stream: use JSON.stringify for an object");
+}
+
+/** The seconds until the value expires. */
+function lifetime({ expiration, expirationTtl }: PutOptions): number | undefined {
+  if ((expirationTtl ?? expiration ?? null) === null) return undefined;
+  const seconds = Number(expirationTtl ?? Number(expiration) - Date.now() / 1000);
+  if (seconds > 0 && seconds < 2 ** 31) return seconds;
+  throw new TypeError("the expiry must be in the future: `expirationTtl` and `expiration` are in seconds");
+}
+
+class KVNamespace {
+  readonly #name: string;
+
+  constructor(name: string) {
+    this.#name = name;
+  }
+
+  async #read(key: unknown, kind: Kind): Promise<{ value: unknown; metadata: unknown } | null> {
+    const found = await placed<{ data: string } | null>(native.stateGet(this.#name, keyOf(key), false));
+    if (found === null) return null;
+    const { value, about } = unwrap(found.data);
+    return { value: convert(value, kind), metadata: about.metadata ?? null };
+  }
+
+  async #readAll(names: unknown[], kind: Kind) {
+    if (names.length > BULK) throw new TypeError(`one call can read ${BULK} keys, but ${names.length} are given`);
+    return await Promise.all(names.map(async (key) => [keyOf(key), await this.#read(key, kind)] as const));
+  }
+
+  async get(key: unknown, options?: GetOptions): Promise<unknown> {
+    if (!Array.isArray(key)) return (await this.#read(key, kindOf(options)))?.value ?? null;
+    const all = await this.#readAll(key, kindOf(options));
+    return new Map(all.map(([name, found]) => [name, found?.value ?? null]));
+  }
+
+  async getWithMetadata(key: unknown, options?: GetOptions): Promise<unknown> {
+    if (Array.isArray(key)) return new Map(await this.#readAll(key, kindOf(options)));
+    return { value: null, metadata: null, ...(await this.#read(key, kindOf(options))), cacheStatus: null };
+  }
+
+  async put(key: unknown, value: unknown, options?: PutOptions | null): Promise<void> {
+    const [name, seconds, metadata] = [keyOf(key), lifetime(options ?? {}), options?.metadata ?? undefined];
+    if (new TextEncoder().encode(JSON.stringify(metadata)).length > METADATA) {
+      throw new TypeError(`the metadata has more than ${METADATA} bytes as JSON`);
+    }
+    const expiration = seconds && Math.round(Date.now() / 1000 + seconds);
+    const content = await contentOf(value);
+    const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
+    const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
+    const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;
+    await placed(native.statePut(this.#name, name, json, undefined, ttl));
+  }
+
+  async delete(key: unknown): Promise<void> {
+    await placed(native.stateDelete(this.#name, keyOf(key)));
+  }
+
+  async list(options?: ListOptions | null) {
+    const { prefix, limit, cursor } = options ?? {};
+    const { items, next } = await placed(
+      keys(this.#name, usv(prefix ?? ""), Number(limit || PAGE), cursor || undefined),
+    );
+    const page = { keys: items.map(({ name, about }) => ({ name, ...about })), list_complete: next === undefined };
+    return { ...page, ...(next === undefined ? {} : { cursor: next }), cacheStatus: null };
+  }
+}
+tag(KVNamespace);
+
+export const open = (name: string) => new KVNamespace(name);

@@ -1,0 +1,66 @@
+//! What functions in the shape of Workers need: collections in `env`, the events of the global object, and `process`.
+
+use super::builtin::Builtin;
+use super::state;
+use crate::js::bridge::env;
+use crate::js::engine::code::Hook;
+use crate::js::engine::vm::{Vm, vm};
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Function, Object, Result};
+
+const EVENTS: &str = "dgate:workers/events";
+
+#[rustfmt::skip]
+pub(super) const PARTS: &[Builtin] = &[
+    part!("workers/env").natives(&[install]),
+    part!("workers/events")
+        .globals(&["addEventListener", "removeEventListener", "dispatchEvent", "ErrorEvent", "PromiseRejectionEvent"]),
+    part!("workers/kv").natives(&[state::install_keys]).hints(&["env"]),
+    part!("workers/process").globals(&["process"]).node("process"),
+];
+
+fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("current", Func::from(current))
+}
+
+/// The `env` of the running hook, or that of the modules that are being loaded.
+fn current(ctx: Ctx<'_>) -> Result<Object<'_>> {
+    let vm = vm(&ctx)?;
+    let running = vm
+        .current
+        .borrow()
+        .as_ref()
+        .map(|call| call.module.env.clone());
+    env::object(&ctx, &vm, running.as_ref().unwrap_or(&vm.env))
+}
+
+/// Makes the values of `env` globals.
+pub(crate) fn expose_env(ctx: &Ctx<'_>) -> Result<()> {
+    super::load(ctx, "dgate:workers/env")?
+        .get::<_, Function>("expose")?
+        .call(())
+}
+
+/// The handler that calls the listeners for `fetch` or `scheduled`, if there are any.
+pub(crate) fn listener<'js>(vm: &Vm<'js>, hook: Hook) -> Result<Option<Function<'js>>> {
+    match vm.loaded(EVENTS) {
+        Some(exports) => exports.get::<_, Function>("handler")?.call((hook.name(),)),
+        None => Ok(None),
+    }
+}
+
+/// Dispatches `unhandledrejection`. The rejections that no listener takes over stay for the log.
+pub(crate) fn announce_rejections<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>) {
+    let Some(Ok(announce)) = vm
+        .loaded(EVENTS)
+        .map(|exports| exports.get::<_, Function>("rejected"))
+    else {
+        return;
+    };
+    let mut rejections = vm.unhandled.take();
+    rejections.retain(|one| {
+        let is_left = announce.call((one.promise.clone(), one.reason.clone()));
+        is_left.inspect_err(|_| drop(ctx.catch())).unwrap_or(true)
+    });
+    vm.unhandled.borrow_mut().append(&mut rejections);
+}

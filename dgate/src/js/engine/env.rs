@@ -1,0 +1,50 @@
+//! The `env` of a module, with the texts of its secrets. Each slot makes one object of it, on first use.
+
+use crate::resource::{Env as Declared, EnvValue};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Finds the text of a secret by its name.
+pub(crate) type Secrets<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// A value that a module gets.
+#[derive(Clone, PartialEq)]
+pub(crate) enum Binding {
+    Text(String),
+    Collection(String),
+}
+
+/// The values of a module, or of a module on a route.
+pub(crate) struct Env {
+    /// Identifies the object in a slot.
+    pub(crate) id: u64,
+    pub(crate) values: BTreeMap<String, Binding>,
+}
+
+impl Env {
+    pub(crate) fn new(values: BTreeMap<String, Binding>) -> Arc<Self> {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let id = NEXT.fetch_add(1, Relaxed);
+        Arc::new(Self { id, values })
+    }
+
+    /// Reads the secrets. A missing one is left out: the caller reports it where it is declared.
+    pub(crate) fn resolve(declared: &Declared, secrets: Secrets<'_>) -> BTreeMap<String, Binding> {
+        let bound = |(name, value): (&String, &EnvValue)| {
+            let binding = match value {
+                EnvValue::Text(text) => Binding::Text(text.clone()),
+                EnvValue::Secret(secret) => Binding::Text(secrets(secret)?),
+                EnvValue::Collection(collection) => Binding::Collection(collection.clone()),
+            };
+            Some((name.clone(), binding))
+        };
+        declared.iter().filter_map(bound).collect()
+    }
+
+    /// Whether it names this collection.
+    pub(crate) fn has_collection(&self, collection: &str) -> bool {
+        let mut values = self.values.values();
+        values.any(|value| matches!(value, Binding::Collection(name) if name == collection))
+    }
+}

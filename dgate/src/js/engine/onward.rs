@@ -1,0 +1,25 @@
+//! The rest of the route behind a request handler, for `ctx.next()`.
+
+use dgate_core::{Error, Next};
+use http::{Extensions, HeaderValue, StatusCode, Version};
+
+/// What a running request handler needs to pass a request on. It refers to the exchange and to the module, so it is
+/// dropped when the invocation ends, also if a global keeps `ctx`.
+pub(crate) struct Onward {
+    pub(crate) next: Next,
+    /// Those of the client's request.
+    pub(crate) version: Version,
+    pub(crate) extensions: Extensions,
+    /// Set on first use.
+    pub(crate) used: Option<Box<Used>>,
+}
+
+/// What has happened so far.
+#[derive(Default)]
+pub(crate) struct Used {
+    pub(crate) calls: u32,
+    /// The `CF-Connecting-IP` that the client has sent. The handler sees another one.
+    pub(crate) connecting_ip: Option<HeaderValue>,
+    /// The status of the last response, and what JavaScript cannot carry of it.
+    pub(crate) last: Option<(StatusCode, Result<Extensions, Error>)>,
+}

@@ -1,0 +1,104 @@
+//! The request handler of a module: `requestHandler`, or `fetch` in the shape of Workers.
+
+use super::JsModule;
+use super::arguments::{Given, https};
+use crate::js::bridge::cf::CONNECTING_IP;
+use crate::js::bridge::incoming::Incoming;
+use crate::js::bridge::message::Asked;
+use crate::js::bridge::next::PassThrough;
+use crate::js::bridge::tape::{Side, Spare};
+use crate::js::engine::code::Hook;
+use crate::js::engine::onward::{Onward, Used};
+use dgate_core::hook::Flow;
+use dgate_core::{Error, ErrorKind, Exchange, Next, Request, Response};
+use http::{HeaderMap, HeaderValue};
+use std::sync::Arc;
+
+impl JsModule {
+    /// Without `next`, the handler cannot pass the request on.
+    pub(super) async fn handle(
+        &self,
+        ctx: &Exchange,
+        req: Request,
+        next: Option<Next>,
+    ) -> Flow<Response> {
+        let (mut parts, body) = req.into_parts();
+        // The spare keeps the data that the hook reads, until the hook has ended.
+        let (body, spare) = Spare::of(body, Side::Handled);
+        let asked = Asked::of(&parts.method, &parts.headers);
+        let hook = self.0.handler;
+        let (mut used, mut fallback) = (None, None);
+        if hook == Hook::Fetch {
+            fallback.clone_from(&next);
+            used = show_address(ctx, &mut parts.headers);
+        }
+        let onward = next.map(|next| Onward {
+            next,
+            version: parts.version,
+            extensions: parts.extensions,
+            used,
+        });
+        let incoming = Incoming {
+            https: https(ctx, &parts.uri),
+            method: parts.method,
+            uri: parts.uri,
+            headers: Arc::new(parts.headers),
+            body,
+            body_gone: false,
+        };
+        let answer = self.invoke(
+            ctx,
+            hook,
+            Some(incoming),
+            Given::Onward(onward),
+            move |finished, value| finished.handled(hook, value, &asked),
+        );
+        match (answer.await, fallback) {
+            (Ok(response), _) => Ok(*response),
+            // Boxed, because few requests need it.
+            (Err(error), Some(next)) => Box::pin(self.pass_through(ctx, error, spare, next)).await,
+            (Err(error), None) => Err(error.into()),
+        }
+    }
+
+    /// Sends the request to the service after an exception, if the handler has asked for that.
+    async fn pass_through(
+        &self,
+        ctx: &Exchange,
+        error: Error,
+        spare: Spare,
+        next: Next,
+    ) -> Flow<Response> {
+        let is_own = ctx
+            .vars()
+            .get::<PassThrough>()
+            .is_some_and(|kept| kept.module == self.0.meta.name);
+        if !is_own || error.kind() != ErrorKind::Module || spare.is_touched() {
+            return Err(error.into());
+        }
+        let kept = ctx.vars().remove::<PassThrough>();
+        let Some((kept, body)) = kept.zip(spare.take()) else {
+            return Err(error.into());
+        };
+        let mut req = Request::from_parts(kept.head, body);
+        ctx.attach(&mut req);
+        Ok(next.run(req).await?)
+    }
+}
+
+/// Sets `CF-Connecting-IP`, which a client must not be able to forge. Returns the state with the client's own value.
+fn show_address(ctx: &Exchange, headers: &mut HeaderMap) -> Option<Box<Used>> {
+    let address = ctx
+        .client_ip()
+        .and_then(|ip| HeaderValue::try_from(ip.to_string()).ok());
+    let sent = headers.remove(CONNECTING_IP);
+    if let Some(address) = address {
+        drop(headers.try_insert(CONNECTING_IP, address));
+    }
+    sent.map(|sent| {
+        Box::new(Used {
+            connecting_ip: Some(sent),
+            ..Used::default()
+        })
+    })
+}

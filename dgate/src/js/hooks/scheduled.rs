@@ -1,0 +1,86 @@
+//! Runs the function `scheduled` of a module, outside any request and in an engine of its own.
+
+use super::JsModule;
+use super::invoke::{beginning, ending};
+use crate::js::bridge::class::instance;
+use crate::js::bridge::context::Context;
+use crate::js::bridge::env;
+use crate::js::engine::call::{Call, Held};
+use crate::js::engine::code::Hook;
+use crate::js::engine::failure::Failure;
+use crate::js::invocation::Invocation;
+use dgate_core::Exchange;
+use dgate_core::exchange::Client;
+use rquickjs::{Exception, Function, Object};
+use std::sync::{Arc, LazyLock};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
+
+/// Drives the timers and connections of all runs. It never ends, because the pool of `fetch` keeps its connections.
+static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("dgate-runs")
+        .enable_all()
+        .build()
+});
+
+impl JsModule {
+    /// Whether it has the function `scheduled`.
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.0.scheduled
+    }
+
+    /// Runs `scheduled` for a cron expression and a time in milliseconds since 1970. It blocks the thread until the run and
+    /// its `waitUntil` have ended. The run is logged and counted.
+    ///
+    /// # Errors
+    /// A description of what the function threw, or of the limit that it exceeded.
+    pub(crate) fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), String> {
+        let driver = DRIVER
+            .as_ref()
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        let (meta, begun) = (&self.0.meta, std::time::Instant::now());
+        let call = Call::new(meta.clone(), Held::Kept(Exchange::new(Client::default())));
+        let result = driver
+            .handle()
+            .block_on(self.scheduled(call.clone(), cron, time));
+        meta.tally.ended(result.is_ok(), begun.elapsed());
+        if let Err(failure) = &result {
+            call.note(Hook::Scheduled.name(), failure);
+        } else {
+            tracing::info!(
+                exchange.id = call.exchange().id(),
+                namespace = &*meta.namespace,
+                module = &*meta.name,
+                cron,
+                latency_ms = begun.elapsed().as_millis() as u64,
+                "scheduled run ended"
+            );
+        }
+        result.map_err(|failure| meta.explain(&failure))
+    }
+
+    async fn scheduled(&self, call: Arc<Call>, cron: &str, time: i64) -> Result<(), Failure> {
+        let own = call.clone();
+        let begin = beginning(move |ctx, vm| {
+            let missing =
+                || Exception::throw_type(ctx, "the module exports no function `scheduled`");
+            let function = vm
+                .hook(own.module.index, Hook::Scheduled)
+                .ok_or_else(missing)?;
+            let event = Object::new(ctx.clone())?;
+            event.set("cron", cron)?;
+            event.set("scheduledTime", time as f64)?;
+            event.set("type", "scheduled")?;
+            // Runs are never repeated.
+            event.prop("noRetry", Function::new(ctx.clone(), || {})?)?;
+            let env = env::object(ctx, vm, &own.module.env)?;
+            let context = instance(vm, |known| &known.context, Context::new(own, None, None))?;
+            function.call((event, env, context))
+        });
+        let mut invocation = Invocation::new(self.0.group.fresh()?, call, Instant::now());
+        let result = invocation.run(begin, ending(|_, _, _| Ok(()))).await;
+        result.and(invocation.complete().await)
+    }
+}

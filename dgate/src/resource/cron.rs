@@ -1,0 +1,106 @@
+//! The cron expressions in the `schedule` of a module. All times are seconds since 1970, in UTC.
+
+use croner::parser::{CronParser, Seconds, Year};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+/// A valid expression.
+#[derive(Clone, Debug)]
+pub(crate) struct Cron(croner::Cron);
+
+impl Cron {
+    /// # Errors
+    /// The expression is invalid, or names no time that exists. The text is a message.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let parser = CronParser::builder()
+            .seconds(Seconds::Optional)
+            .year(Year::Disallowed);
+        let cron = parser.sloppy_ranges(true).build().parse(text).map_err(|error| {
+            let reason = error.to_string();
+            format!(
+                "invalid cron expression `{text}` ({}): write minute, hour, day, month and weekday, such as `*/5 * * * *`",
+                reason.trim_end_matches('.')
+            )
+        })?;
+        match cron.find_next_occurrence(&DateTime::constant(2000, 1, 1, 0, 0, 0, 0), true) {
+            Ok(_) => Ok(Self(cron)),
+            Err(_) => Err(format!(
+                "the cron expression `{text}` never fires: check its day and month"
+            )),
+        }
+    }
+
+    /// Whether it fires in this second.
+    #[cfg_attr(
+        not(feature = "js"),
+        allow(dead_code, reason = "only modules have schedules")
+    )]
+    pub(crate) fn fires_at(&self, second: i64) -> bool {
+        let time = Timestamp::from_second(second).map(|time| Offset::UTC.to_datetime(time));
+        time.is_ok_and(|time| self.0.is_time_matching(&time).unwrap_or(false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The times of the first week of 2026, which starts on a Thursday.
+    fn times(text: &str) -> Vec<String> {
+        let (cron, start) = (Cron::parse(text).unwrap(), 1_767_225_600);
+        let minutes = (0..7 * 24 * 60).map(|minute| start + 60 * minute);
+        let shown = |at| {
+            Timestamp::from_second(at)
+                .unwrap()
+                .strftime("%a %H:%M")
+                .to_string()
+        };
+        minutes.filter(|at| cron.fires_at(*at)).map(shown).collect()
+    }
+
+    #[test]
+    fn weekdays_and_days_are_those_of_cron() {
+        for (text, wanted) in [
+            ("0 12 * * 0", &["Sun 12:00"][..]),
+            ("0 12 * * 7", &["Sun 12:00"]),
+            ("0 12 * * 1", &["Mon 12:00"]),
+            ("0 0 6 ? * fri", &["Fri 06:00"]),
+            ("0 7 * * 4-5", &["Thu 07:00", "Fri 07:00"]),
+            ("1 1 1 1 tue", &["Thu 01:01", "Tue 01:01"]),
+            ("10/25 9 2 * *", &["Fri 09:10", "Fri 09:35"]),
+        ] {
+            assert_eq!(times(text), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn five_fields_fire_in_the_first_second_of_a_minute_only() {
+        let cron = Cron::parse("* * * * *").unwrap();
+        assert_eq!(
+            (0..120).filter(|at| cron.fires_at(*at)).collect::<Vec<_>>(),
+            [0, 60]
+        );
+    }
+
+    #[test]
+    fn the_error_names_the_expression() {
+        for text in [
+            "",
+            "61 * * * *",
+            "* * * *",
+            "* * * * * * *",
+            "*/0 * * * *",
+            "0 0 30 2 *",
+            "ü * * * *",
+        ] {
+            assert!(
+                Cron::parse(text)
+                    .unwrap_err()
+                    .contains(&format!("`{text}`")),
+                "{text}"
+            );
+        }
+        assert!(Cron::parse("0 0 29 2 *").is_ok());
+    }
+}

@@ -1,0 +1,56 @@
+//! `env`: the values that a module gets from its resource, and from the routes that list it.
+
+use super::{Key, Kind};
+use crate::input::NAME;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Values by name.
+pub(crate) type Env = BTreeMap<String, EnvValue>;
+
+/// A value in the `env` of a module.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EnvValue {
+    /// The text of the secret with this name.
+    Secret(String),
+    /// The collection with this name, as a key-value store.
+    Collection(String),
+    /// This text.
+    #[serde(untagged)]
+    Text(String),
+}
+
+impl EnvValue {
+    /// The resource that it names.
+    pub(crate) fn needs(&self, namespace: &str) -> Option<Key> {
+        match self {
+            Self::Secret(name) => Some(Key::new(Kind::Secret, namespace, name)),
+            Self::Collection(name) => Some(Key::new(Kind::Collection, namespace, name)),
+            Self::Text(_) => None,
+        }
+    }
+}
+
+impl JsonSchema for EnvValue {
+    fn schema_name() -> Cow<'static, str> {
+        "EnvValue".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "description": "A text, `{secret: NAME}` or `{collection: NAME}`.",
+            "type": ["object", "string"],
+            "properties": {
+                "secret": {"description": "A secret of the same namespace. The module gets its text.", "type": "string", "pattern": NAME},
+                "collection": {"description": "A collection of the same namespace, as a key-value store.", "type": "string", "pattern": NAME},
+            },
+            "additionalProperties": false,
+            "minProperties": 1,
+            "maxProperties": 1,
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! `env` of modules and routes, and the field `api`.
+
+use super::{MODULE, apply, errors};
+use dgate_tests::client::get;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+const SHOWS: &str = "const early = process.env.A; export default { fetch: (_, env) => Response.json([early, env.A, env.KEY]) };";
+
+fn bundle() -> Value {
+    json!({
+        "namespaces": [{"name": "default"}],
+        "secrets": [{"name": "one", "data": "1"}, {"name": "two", "data": "2"}],
+        "collections": [{"name": "kv"}],
+        "modules": [{"name": "fn", "source": SHOWS, "env": {"A": "a", "KEY": {"secret": "one"}, "KV": {"collection": "kv"}}}],
+        "routes": [
+            {"name": "plain", "paths": ["/plain"], "modules": [{"name": "fn"}]},
+            {"name": "own", "paths": ["/own"], "modules": [{"name": "fn", "env": {"A": "b", "KEY": {"secret": "two"}}}]},
+        ],
+    })
+}
+
+#[tokio::test]
+async fn a_changed_secret_reaches_modules_and_routes() {
+    let gateway = TestGateway::start(bundle());
+    let shown = async |path| get(gateway.addr(), path).await.json();
+    assert_eq!(shown("/plain").await, json!(["a", "a", "1"]));
+    assert_eq!(shown("/own").await, json!(["a", "b", "2"]));
+    for (name, path) in [("two", "/own"), ("one", "/plain")] {
+        gateway
+            .apply(json!({"secrets": [{"name": name, "data": "new"}]}))
+            .await;
+        assert_eq!(shown(path).await[2], "new");
+    }
+}
+
+#[tokio::test]
+async fn the_values_of_a_route_survive_a_patch_and_an_export() {
+    let gateway = TestGateway::start(bundle());
+    let patched = gateway
+        .admin(
+            "PATCH",
+            "/api/v1/route/default/own",
+            Some(json!({"priority": 1})),
+        )
+        .await;
+    let own = &bundle()["routes"][1]["modules"];
+    assert_eq!(&patched.json()["modules"], own);
+    let export = gateway.admin("GET", "/api/v1/export", None).await.json();
+    assert_eq!(&export["routes"][0]["modules"], own);
+    assert_eq!(export["routes"][1]["modules"], json!(["fn"]));
+}
+
+#[tokio::test]
+async fn what_env_names_must_exist_and_stay() {
+    let gateway = TestGateway::start(bundle());
+    for key in [
+        "secret/default/one",
+        "secret/default/two",
+        "collection/default/kv",
+    ] {
+        let refused = gateway
+            .admin("DELETE", &format!("/api/v1/{key}"), None)
+            .await;
+        assert_eq!(refused.status, 409, "{key}: {}", refused.text());
+    }
+    for (value, word) in [
+        (json!({"secret": "none"}), "secret `none` does not exist"),
+        (
+            json!({"collection": "none"}),
+            "collection `none` does not exist",
+        ),
+        (json!({"secert": "one"}), "`secret`"),
+        (json!({"secret": "one", "collection": "kv"}), "1"),
+        (json!({}), "1"),
+        (json!(5), "string"),
+    ] {
+        let route = json!({"modules": [{"name": "fn", "env": {"X": value}}]});
+        for (path, patch, pointer) in [
+            (MODULE, json!({"env": {"X": value}}), "/env/X"),
+            ("/api/v1/route/default/plain", route, "/modules/0/env/X"),
+        ] {
+            let found = errors(&gateway.admin("PATCH", path, Some(patch)).await);
+            assert!(
+                found[0].0.starts_with(pointer) && found[0].1.contains(word),
+                "{found:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn fetch_beside_a_hook_needs_the_field_api() {
+    let upstream = TestUpstream::echo();
+    let source = "export default { fetch: () => new Response('own'), requestModifier() {} };";
+    let mut bundle = proxy_to(upstream.url());
+    bundle["modules"] = json!([{"name": "fn", "source": source}]);
+    bundle["routes"][0]["modules"] = json!(["fn"]);
+    let gateway = TestGateway::start(json!({}));
+    assert!(
+        apply(&gateway, bundle)
+            .await
+            .text()
+            .contains("api: workers")
+    );
+    assert_ne!(get(gateway.addr(), "/").await.text(), "own");
+
+    gateway
+        .admin("PATCH", MODULE, Some(json!({"api": "workers"})))
+        .await;
+    assert_eq!(get(gateway.addr(), "/").await.text(), "own");
+    let both = json!({"source": source.replace("Modifier", "Handler")});
+    assert!(
+        errors(&gateway.admin("PATCH", MODULE, Some(both)).await)[0]
+            .1
+            .contains("remove `requestHandler`")
+    );
+}

@@ -1,0 +1,233 @@
+//! Scheduled runs of modules.
+
+use super::{MODULE, errors};
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::process::{Place, Process, Reserved};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const EVERY_SECOND: &str = "* * * * * *";
+const RARELY: &str = "0 0 29 2 *";
+
+/// A module whose function has this body. `tell(text)` sends a request to the upstream.
+fn bundle(upstream: &TestUpstream, schedule: &[&str], body: &str) -> Value {
+    let source = format!(
+        "const tell = (text) => fetch(`${{process.env.URL}}/${{text}}`), pause = (ms) => new Promise((go) => setTimeout(go, ms));
+         export default {{ async scheduled(event, env, ctx) {{ {body} }} }};"
+    );
+    json!({"namespaces": [{"name": "default"}], "modules": [{"name": "fn", "source": source, "schedule": schedule,
+        "env": {"URL": upstream.url()}, "permissions": {"net": [upstream.addr()]}, "limits": {"cpu": "5s"}}]})
+}
+
+fn told(upstream: &TestUpstream) -> Vec<String> {
+    upstream
+        .requests()
+        .iter()
+        .map(|request| request.path()[1..].to_owned())
+        .collect()
+}
+
+async fn more_runs(upstream: &TestUpstream, count: usize) {
+    let wanted = upstream.requests().len() + count;
+    poll_until(2 * DEADLINE, "runs", async || {
+        upstream.requests().len() >= wanted
+    })
+    .await;
+}
+
+fn assert_distinct(times: &[String]) {
+    assert_eq!(
+        times.iter().collect::<BTreeSet<_>>().len(),
+        times.len(),
+        "{times:?}"
+    );
+}
+
+#[tokio::test]
+async fn each_time_runs_once_although_the_module_changes() {
+    let upstream = TestUpstream::echo();
+    let body = "await tell(event.scheduledTime)";
+    let gateway = TestGateway::start(bundle(&upstream, &[EVERY_SECOND, EVERY_SECOND], body));
+    for tag in ["a", "b"] {
+        more_runs(&upstream, 1).await;
+        gateway
+            .admin("PATCH", MODULE, Some(json!({"tags": [tag]})))
+            .await;
+    }
+    more_runs(&upstream, 1).await;
+    assert_distinct(&told(&upstream));
+}
+
+#[tokio::test]
+async fn a_requested_run_ends_with_its_background_work() {
+    let upstream = TestUpstream::echo();
+    let body = "ctx.waitUntil(pause(50).then(() => tell(event.cron.replaceAll(' ', '_'))))";
+    let gateway = TestGateway::start(bundle(&upstream, &[RARELY], body));
+    let path = format!("{MODULE}/run");
+    let run = async || gateway.admin("POST", &path, None).await;
+    assert_eq!(run().await.status, 204);
+    assert_eq!(told(&upstream), ["0_0_29_2_*"]);
+
+    for (body, limits, text) in [
+        ("throw new Error('no ink')", json!({}), "no ink"),
+        ("for (;;);", json!({"cpu": "20ms"}), "limits.cpu"),
+        (
+            "await new Promise(() => {})",
+            json!({"wall": "50ms"}),
+            "limits.wall",
+        ),
+        (
+            "ctx.waitUntil(new Promise(() => {}))",
+            json!({"wall": "50ms"}),
+            "limits.wall",
+        ),
+    ] {
+        let mut bundle = bundle(&upstream, &[], body);
+        bundle["modules"][0]["limits"] = limits;
+        gateway.apply(bundle).await;
+        let failed = run().await;
+        assert!(
+            failed.status == 500 && failed.text().contains(text),
+            "{}",
+            failed.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_needs_its_function_and_a_time_that_exists() {
+    let gateway = TestGateway::start(super::bundle());
+    let patch = async |schedule| {
+        errors(
+            &gateway
+                .admin("PATCH", MODULE, Some(json!({"schedule": schedule})))
+                .await,
+        )
+    };
+    assert!(
+        patch(json!([RARELY])).await[0]
+            .1
+            .contains("no function for it")
+    );
+    assert_eq!(
+        patch(json!([RARELY, "0 0 31 4 *"])).await[0].0,
+        "/schedule/1"
+    );
+    assert_eq!(
+        gateway
+            .admin("POST", &format!("{MODULE}/run"), None)
+            .await
+            .status,
+        409
+    );
+    assert_eq!(
+        gateway
+            .admin("POST", &format!("{MODULE}x/run"), None)
+            .await
+            .status,
+        404
+    );
+}
+
+fn config(resources: Value) -> Value {
+    json!({"version": 1, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:0"}, "admin": {"listen": "127.0.0.1:0"},
+        "storage": {}, "resources": resources})
+}
+
+#[tokio::test]
+async fn runs_that_do_not_end_are_limited() {
+    let upstream = TestUpstream::echo();
+    let process = Process::start(config(bundle(
+        &upstream,
+        &[EVERY_SECOND],
+        "await new Promise(() => {})",
+    )));
+    assert!(
+        process
+            .wait_for_line("skipped a scheduled run")
+            .contains("earlier runs have not ended")
+    );
+}
+
+#[tokio::test]
+async fn a_shutdown_waits_for_a_run() {
+    let upstream = TestUpstream::echo();
+    let body = "await tell('begun'); await pause(700); await tell('ended')";
+    let mut process = Process::start(config(bundle(&upstream, &[EVERY_SECOND], body)));
+    more_runs(&upstream, 1).await;
+    process.signal("TERM");
+    assert_eq!(process.wait(DEADLINE), Some(0));
+    let count = |word| told(&upstream).iter().filter(|text| *text == word).count();
+    assert_eq!(count("begun"), count("ended"));
+}
+
+#[tokio::test]
+async fn the_command_line_runs_a_function_only_if_it_is_asked_to() {
+    let upstream = TestUpstream::echo();
+    let bundle = bundle(&upstream, &[EVERY_SECOND], "await tell(env.WORD)");
+    let place = Place::new().file("job.js", bundle["modules"][0]["source"].as_str().unwrap());
+    place.write("dgate.yaml", &config(bundle).to_string());
+    assert_eq!(place.run(&["check", "dgate.yaml"]).code, Some(0));
+    let (url, address) = (
+        format!("URL={}", upstream.url()),
+        upstream.addr().to_string(),
+    );
+    let args = [
+        "module",
+        "run",
+        "job.js",
+        "--scheduled",
+        "--env",
+        &url,
+        "--env",
+        "WORD=a=b",
+        "--permit-net",
+        &address,
+    ];
+    let done = place.run(&args);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert_eq!(told(&upstream), ["a=b"]);
+}
+
+#[tokio::test]
+async fn one_node_of_a_cluster_does_each_run_also_after_the_leader_has_died() {
+    let upstream = TestUpstream::echo();
+    let ports = [(); 3].map(|()| Reserved::any());
+    let node = |at: usize, resources| {
+        let mut config = config(resources);
+        config["node"] = json!({"id": at + 1});
+        config["cluster"] =
+            json!({"listen": ports[at].addr(), "secret": "a secret of the test cluster"});
+        match at {
+            0 => config["cluster"]["bootstrap"] = true.into(),
+            _ => config["cluster"]["seeds"] = json!([ports[0].addr()]),
+        }
+        Process::start(config)
+    };
+    let leader = node(
+        0,
+        bundle(
+            &upstream,
+            &[EVERY_SECOND],
+            "await tell(event.scheduledTime)",
+        ),
+    );
+    let _others = [1, 2].map(|at| node(at, json!({})));
+    poll_until(DEADLINE, "three voters", async || {
+        let status = dgate_tests::client::get(leader.admin_addr(), "/api/v1/cluster")
+            .await
+            .json();
+        let members = status["nodes"].as_array().into_iter().flatten();
+        members
+            .filter(|member| member["role"] == "follower")
+            .count()
+            == 2
+    })
+    .await;
+    more_runs(&upstream, 3).await;
+    let _place = leader.kill();
+    more_runs(&upstream, 3).await;
+    assert_distinct(&told(&upstream));
+}

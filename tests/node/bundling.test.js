@@ -1,0 +1,281 @@
+// Tests how the commands bundle modules with the real esbuild.
+
+import assert from "node:assert/strict";
+import { chmodSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { pack, project, responds } from "./project.js";
+import { gateway } from "./world.js";
+
+const GREETS = {
+  "hello.ts": responds('import { greet } from "./lib/greet";', 'greet("ann")'),
+  "lib/greet.ts": 'export const greet = (name: string) => "hi " + name;\n',
+};
+const THROWS = 'interface A {}\n\nexport function greet(name: string) {\n  throw new TypeError("no " + name);\n}\n';
+const ROUTE = "routes: [{name: all, paths: ['/**'], modules: [hello]}]";
+const MODULE = "modules: [{name: hello, source_file: hello.ts}]";
+
+function assertInvalid({ status, text }, pattern) {
+  assert.match(text, pattern);
+  assert.equal(status, 78, text);
+}
+
+test("a module beside the entry stays a module, also for the files of the bundle", (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import { count } from "./state"; import { more } from "./lib/more";', "[count(), more()]"),
+    "state.ts": "let n = 0;\nexport const count = () => ++n;",
+    "lib/more.ts":
+      'import { count } from "../state.js"; import own from "./state"; export const more = () => own + count();',
+    "lib/state.ts": 'export default "own";',
+  });
+  assert.equal(app.run("hello.ts"), "1,own2");
+  assert.doesNotMatch(app.dgate("module", "build", "hello.ts").stdout, /from "\.\/state/);
+  assert.match(app.dgate("module", "build", "hello.ts", "--external", "state").stdout, /from "\.\/state/);
+});
+
+test("only imports of files and packages need esbuild", (t) => {
+  const imports =
+    'import { a } from "./other"; import "dgate/state"; import "node:buffer"; import type { B } from "b";';
+  const optional = 'a + await import("nowhere").catch(() => "-")';
+  const app = project(t, { ...GREETS, "plain.ts": responds(imports, optional), "other.ts": "export const a = 1;" }, []);
+  app.env.PATH = app.root;
+  assert.equal(app.run("plain.ts"), "1-");
+  for (const command of [["check"], ["module", "run"], ["module", "build"]]) {
+    const pattern = /^hello\.ts:1:23: the import `\.\/lib\/greet` .*npm install --save-dev esbuild/;
+    assertInvalid(app.dgate(...command, "hello.ts"), pattern);
+  }
+});
+
+test("an esbuild that does not work is named", (t) => {
+  const app = project(t, { ...GREETS, "node_modules/.bin/esbuild": "#!/bin/sh\necho wrong platform >&2; exit 3" }, []);
+  chmodSync(join(app.root, "node_modules/.bin/esbuild"), 0o755);
+  assertInvalid(app.dgate("check", "hello.ts"), /\.bin\/esbuild failed: .*3: wrong platform/);
+});
+
+test("packages give their code for Workers and browsers, in production mode", (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import a from "a"; import b from "b";', "[a, b]"),
+    ...pack("a", { "w.js": 'export default "worker";' }, { exports: { node: "./n.js", workerd: "./w.js" } }),
+    ...pack(
+      "b",
+      { "index.js": 'require("fs"); module.exports = [process.env.NODE_ENV, global === globalThis];' },
+      { browser: { fs: false } },
+    ),
+  });
+  assert.equal(app.run("hello.ts"), "worker,production,true");
+});
+
+test("CommonJS code can require the built-in Node modules", (t) => {
+  const code = `const Emitter = require("node:events"), { Buffer } = require("buffer/");
+    module.exports = [typeof new Emitter().on, Buffer.from("hi").toString("hex"), require("path").join("a", "b")];`;
+  const app = project(t, {
+    "hello.ts": responds('import old from "old";', "old"),
+    ...pack("old", { "index.js": code }),
+  });
+  assert.equal(app.run("hello.ts"), "function,6869,a/b");
+});
+
+test("optional imports of missing Node modules throw only when they run", (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import a from "a"; import { b } from "b";', "[a.tried, await b()]"),
+    ...pack("a", {
+      "index.js": 'try { require("os"); } catch { exports.tried = 1; } exports.f = () => require("fs");',
+    }),
+    ...pack("b", {
+      "index.js": `export async function b() {
+        if (globalThis.Deno) await import("node:net");
+        return import("./node.js").catch((error) => error.message);
+      }`,
+      "node.js": 'export { readFile } from "node:fs/promises";',
+    }),
+  });
+  assert.match(app.run("hello.ts"), /^1,the package `b` needs the Node module `node:fs\/promises`/);
+});
+
+test("a package that needs a missing Node module is named", (t) => {
+  const app = project(t, {
+    "new.ts": responds('import { a } from "@x/new";', "a"),
+    "old.ts": responds('import a from "old";', "a"),
+    ...pack("@x/new", { "index.js": '\nexport { connect as a } from "node:net";' }),
+    ...pack("old", { "index.js": 'module.exports = require("fs");' }),
+  });
+  assertInvalid(app.dgate("check", "new.ts"), /new\/index\.js:2:30: the package `@x\/new` needs .*`node:net`/);
+  assertInvalid(app.dgate("check", "old.ts"), /old\/index\.js:1:\d+: .*the package `old` needs .*`fs`/);
+});
+
+test("the tsconfig.json beside the entry sets paths and JSX", (t) => {
+  const compilerOptions = { jsx: "react-jsx", jsxImportSource: "hono/jsx", paths: { "~/*": ["./parts/*"] } };
+  const files = {
+    "src/tsconfig.json": JSON.stringify({ compilerOptions }),
+    "src/page.tsx": responds('import { Box } from "~/box";', "<Box text={'<'} />"),
+    "src/parts/box.tsx": "export const Box = ({ text }: { text: string }) => <p>{text}</p>;",
+  };
+  assert.equal(project(t, files, [".bin", "hono"]).run("src/page.tsx"), "<p>&lt;</p>");
+});
+
+test("decorators and the names of classes are the same as without a bundle", (t) => {
+  const source = `const seen: string[] = [];
+    const mark = (_: object, key: string) => { seen.push(key); };
+    class Own { static self = Own; @mark run() {} }
+    export const result = [seen, Own.name];`;
+  const app = project(t, { "hello.ts": responds('import { result } from "./lib/a";', "result"), "lib/a.ts": source });
+  assert.equal(app.run("hello.ts"), "run,Own");
+});
+
+test("files can be JSON and text, and can have names that modules cannot", (t) => {
+  const imports = 'import a from "./a.json" with { type: "json" }; import b from "./b.html"; import c from "./myFile";';
+  const files = { "a.json": '\uFEFF{"n": 1}', "b.html": "<ü>", "myFile.ts": "export default 3;" };
+  assert.equal(project(t, { "hello.js": responds(imports, "[a.n, b, c]"), ...files }).run("hello.js"), "1,<ü>,3");
+});
+
+test("errors have the original positions, however the files were saved", (t) => {
+  const windows = (text) => `\uFEFF${text.replaceAll("\n", "\r\n")}`;
+  const entry = windows(responds('import { greet } from "./my lib/greet";', 'greet("ann")'));
+  for (const encoding of ["utf8", "utf16le"]) {
+    const app = project(t, { "hello.ts": Buffer.from(entry, encoding), "my lib/greet.ts": windows(THROWS) });
+    const { status, text } = app.dgate("module", "run", "hello.ts");
+    assert.match(text, /at greet \(my lib\/greet\.ts:4:\d+\)\n.*\(hello\.ts:3:\d+\)/);
+    assert.equal(status, 1);
+  }
+});
+
+test("errors of all stages name the original file", (t) => {
+  const app = project(t, { ...GREETS, "all.yaml": `namespaces: [{name: default}]\n${MODULE}` });
+  for (const [source, pattern] of [
+    ['\n"äö"; const = 1;', /^lib\/greet\.ts:2:13: /m],
+    ['\nexport { greet } from "./gone";', /^lib\/greet\.ts:2:23: cannot find the file `\.\/gone`/m],
+    ['\nexport { greet } from "gone";', /^lib\/greet\.ts:2:23: .*`gone`.*npm install/m],
+    ['\nimport { nope } from "dgate/state";\nexport const greet = nope;', /^lib\/greet\.ts:2:\d+: .*export `nope`/m],
+    [`${THROWS}greet("load");`, /lib\/greet\.ts:4:\d+: TypeError: no load/],
+  ]) {
+    app.write({ "lib/greet.ts": source });
+    assertInvalid(app.dgate("check", "hello.ts"), pattern);
+    assertInvalid(app.dgate("check", "all.yaml"), pattern);
+    assertInvalid(app.dgate("module", "run", "hello.ts"), pattern);
+  }
+});
+
+test("a bundle is the same in each folder, and contains no paths and no sources", (t) => {
+  const files = {
+    ...GREETS,
+    "lib/greet.ts": 'export { greet } from "a";',
+    ...pack("a", { "index.js": "exports.greet = 1" }),
+  };
+  const [one, other] = [project(t, files), project(t, files)];
+  const { stdout } = one.dgate("module", "build", "hello.ts");
+  assert.equal(one.dgate("module", "build", join(other.root, "hello.ts")).stdout, stdout);
+  const map = JSON.parse(atob(stdout.trimEnd().split(",").pop()));
+  assert.deepEqual(map.sources, ["node_modules/a/index.js", "lib/greet.ts", "hello.ts"]);
+  assert.equal(map.sourcesContent, undefined);
+  assert.match(one.dgate("module", "build", "hello.ts", "--out", "lib/../hello.ts").text, /is an input/);
+});
+
+test("a bundle can have several MiB, and one above the limit names its largest inputs", (t) => {
+  const text = (mib) => `export default "${"x".repeat(mib << 20)}";`;
+  const app = project(t, {
+    "hello.ts": responds('import a from "big";', "a.length"),
+    ...pack("big", { "index.js": text(3) }),
+  });
+  assert.equal(app.run("hello.ts"), String(3 << 20));
+  app.write(pack("big", { "index.js": text(9) }));
+  assertInvalid(app.dgate("check", "hello.ts"), /more than 8MiB.*largest inputs are big \(92\d\d KiB\), hello\.ts/);
+});
+
+test("a configuration file needs the result of module build", (t) => {
+  const config = (file) => `version: 1\nresources:\n  ${MODULE.replace("hello.ts", file)}\n  ${ROUTE}`;
+  const app = project(t, { ...GREETS, "dgate.yaml": config("hello.ts") });
+  Object.assign(app.env, { DGATE_PROXY__LISTEN: "127.0.0.1:0", DGATE_ADMIN__LISTEN: "127.0.0.1:0" });
+  assertInvalid(app.dgate("check", "dgate.yaml"), /dgate module build/);
+  assertInvalid(app.dgate("serve"), /dgate module build/);
+  app.dgate("module", "build", "hello.ts", "--out", "dist/hello.js");
+  app.write({ "dgate.yaml": config("dist/hello.js") });
+  assert.equal(app.dgate("check", "dgate.yaml").status, 0);
+});
+
+test("apply, put and patch bundle all files except the modules of the gateway", async (t) => {
+  const running = await gateway();
+  t.after(running.close);
+  const app = project(t, {
+    "hello.ts": responds('import word from "./word";', "word"),
+    "word.ts": 'export default "file";',
+    "all.yaml": `${MODULE}\n${ROUTE}`,
+  });
+  const body = async () => (await fetch(`http://127.0.0.1:${running.port}`)).text();
+  const path = (name) => join(app.root, name);
+  running.run("apply", "-f", path("all.yaml"));
+  assert.equal(await body(), "file");
+  running.run("diff", "--exit-code", "-f", path("all.yaml"));
+  app.write({ "word.ts": 'export default "again";' });
+  running.run("put", "module", "hello", `source=@${path("hello.ts")}`);
+  assert.equal(await body(), "again");
+  running.run("put", "module", "word", 'source=export default "stored";');
+  running.run("patch", "module", "hello", `source=@${path("hello.ts")}`);
+  assert.equal(await body(), "stored");
+  assert.equal(
+    JSON.parse(running.run("get", "module", "hello", "-o", "json")).source,
+    readFileSync(path("hello.ts"), "utf8"),
+  );
+  app.write({ ...GREETS, "lib/greet.ts": '\nexport { greet } from "dgate/state";' });
+  for (const words of [
+    ["apply", "-f", path("all.yaml")],
+    ["put", "module", "hello", `source=@${path("hello.ts")}`],
+  ]) {
+    assert.throws(() => running.run(...words), { message: /lib\/greet\.ts:2:\d+: .*export `greet`/ });
+  }
+});
+
+test("tests and their modules are bundled, and get --env", (t) => {
+  const app = project(t, {
+    ...GREETS,
+    "hello.test.ts": `import { expect, gateway, test } from "dgate/test";
+      import { greet } from "./lib/greet";
+      const source = 'import { greet } from "./lib/greet"; export const requestHandler = (ctx) => new Response(greet(ctx.env.A + ctx.env.B + ctx.env.C));';
+      const body = async (options) => (await gateway(options).fetch("/")).text();
+      test("file", async () => expect(await body({ modules: ["./hello"] })).toBe(greet("ann")));
+      test("env", async () => {
+        expect(await body({ modules: [{ source, env: { C: "module" } }], env: { B: "gateway,", C: "-" } })).toBe("hi a=1,gateway,module");
+      });`,
+  });
+  assert.match(app.dgate("module", "test", "--env", "A=a=1,", "--env", "B=-").text, /\n2 passed\n/);
+  app.write({ "lib/greet.ts": "const = 1;" });
+  assertInvalid(app.dgate("module", "test"), /lib\/greet\.ts:1:7: /);
+});
+
+test("the env of a test can name its secrets and collections", (t) => {
+  const app = project(t, {
+    "hello.test.ts": `import { expect, gateway, test } from "dgate/test";
+      const source = "export default { async fetch(_, env) { await env.KV.put('k', env.KEY); return new Response(await env.KV.get('k')); } };";
+      test("env", async () => {
+        const env = { KEY: { secret: "key" }, KV: { collection: "kv" } };
+        const gw = gateway({ modules: [{ source }], env, secrets: { key: "value" }, collections: ["kv"], namespace: "n" });
+        expect(await (await gw.fetch("/")).text()).toBe("value");
+      });`,
+  });
+  assert.match(app.dgate("module", "test").text, /\n1 passed\n/);
+});
+
+test("dev follows each input, also a linked package and a file that is created later", async (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import { greet } from "./myGreeting";', "greet"),
+    "myGreeting.ts": 'export { greet } from "shared";',
+    "packages/shared/index.js": 'export const greet = "one";',
+    "vitest.config.ts": 'export { default } from "vitest/config";',
+  });
+  app.link("node_modules/shared", "../packages/shared");
+  const dev = await app.dev();
+  await dev.says("/hello", "one");
+  app.write({ "packages/shared/index.js": 'export { greet } from "./new/later.js";' });
+  await dev.logs(/packages\/shared\/index\.js:1:\d+: cannot find the file/);
+  await dev.says("/hello", "one");
+  app.write({ "packages/shared/new/later.js": 'export const greet = "two";' });
+  await dev.says("/hello", "two");
+  assert.doesNotMatch(dev.log.join("\n"), /left out/);
+});
+
+test("dev bundles the modules of a configuration", async (t) => {
+  const app = project(t, { ...GREETS, "dgate.yaml": `version: 1\nresources:\n  ${MODULE}\n  ${ROUTE}` });
+  const dev = await app.dev();
+  await dev.says("/", "hi ann");
+  app.write({ "lib/greet.ts": 'export const greet = () => "new";' });
+  await dev.says("/", "new");
+});
