@@ -73,11 +73,12 @@ pub type Result<T, E = StartError> = std::result::Result<T, E>;
 
 /// All fuzz targets, for the program in `tests/fuzz`.
 #[cfg(dgate_fuzz)]
-pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 6] = [
+pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 7] = [
     server::fuzz::TARGET,
     upstream::FUZZ_TARGETS[0],
     resource::pattern::fuzz::TARGET,
     upstream::FUZZ_TARGETS[1],
     config::fuzz::TARGET,
     cluster::fuzz::TARGET,
+    js::fuzz::TARGET,
 ];

@@ -34,8 +34,9 @@ describe("fetch", () => {
   });
 
   test("lets a module use `env` and `cf` for values of its own", async () => {
-    const body = "ctx.env = 1; request.cf = 2; return Response.json([ctx.env, request.cf]);";
-    expect(await through(body)).toBe("[1,2]");
+    const body =
+      "ctx.env = 1; request.cf = 2; ctx.client.cf = 3; return Response.json([ctx.env, request.cf, ctx.client.cf]);";
+    expect(await through(body)).toBe("[1,2,3]");
   });
 
   test("keeps `cf` in copies of the request only", async () => {
@@ -95,6 +96,16 @@ describe("ctx.next", () => {
     }
   });
 
+  test("works while the response is streaming", async () => {
+    const body = `const pull = async (out) => { await new Promise((go) => setTimeout(go, 5)); out.enqueue(await (await fetch(request)).bytes()); out.close(); };
+      return new Response(new ReadableStream({ pull }));`;
+    expect(await through(body)).toBe("GET /a?b=1");
+  });
+
+  test("takes a Proxy of the request", async () => {
+    expect(await through("return fetch(new Proxy(request, {}));", post)).toBe("POST /a?b=1 tea");
+  });
+
   test("heeds a signal", async () => {
     const body =
       "return ctx.next(request, { signal: AbortSignal.abort() }).catch((error) => new Response(error.name));";
@@ -125,6 +136,13 @@ describe("ctx.next", () => {
 describe("passThroughOnException", () => {
   test("sends an unread request on", async () => {
     expect(await through("ctx.passThroughOnException(); throw new Error();", post)).toBe("POST /a?b=1 tea");
+  });
+
+  test("holds for each module by itself", async () => {
+    const modules = ["await ctx.next(); throw 1;", "return ctx.next();"].map((rest) =>
+      worker(`ctx.passThroughOnException(); ${rest}`),
+    );
+    expect((await gateway({ modules, service: [echo()] }).fetch("/")).status).toBe(200);
   });
 
   test("does not send a POST twice", async () => {
@@ -199,6 +217,13 @@ describe("a collection in env", () => {
     const body = `await KV.put("a/../ü ?%2F", new Response("tea").body); await KV.put("b", new Uint8Array([1, 65, 2]).subarray(1, 2));
       return [await KV.get("a/../ü ?%2F"), await KV.get("b"), (await KV.list({ prefix: "a/", cursor: "" })).keys];`;
     expect(await run(body)).toEqual(["tea", "A", [{ name: "a/../ü ?%2F" }]]);
+  });
+
+  test("keeps control characters in keys apart from the signs that stand for them", async () => {
+    const keys = ["a\n", "a\u001f", "a␛1f"];
+    const body = `for (const key of ${JSON.stringify(keys)}) await KV.put(key, key);
+      return Promise.all((await KV.list()).keys.map(async ({ name }) => name === await KV.get(name) && name));`;
+    expect(await run(body)).toEqual(keys);
   });
 
   test("does not take a text for its own form", async () => {

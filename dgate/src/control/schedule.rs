@@ -25,7 +25,7 @@ const LATE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often waiting is checked.
 const POLL: Duration = Duration::from_millis(20);
-/// The collection of the claims, and how long they are kept. Clocks of nodes must differ by less.
+/// The collection of the claims, and how long they are kept. A run starts in the first half of that time.
 const CLAIMS: (&str, time::Duration) = ("dgate.runs", time::Duration::minutes(10));
 
 /// The state of the scheduler of a gateway.
@@ -48,13 +48,20 @@ struct Shared {
 /// A run that is due.
 struct Run {
     key: Key,
-    module: Arc<JsModule>,
     cron: String,
     /// The same on all nodes.
     id: String,
     second: i64,
     shared: Arc<Shared>,
-    has_thread: bool,
+}
+
+/// Counts a run that has a thread, until it is dropped.
+pub(crate) struct Running(Arc<Shared>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.running.fetch_sub(1, SeqCst);
+    }
 }
 
 impl Drop for Run {
@@ -64,9 +71,6 @@ impl Drop for Run {
             Some(count @ 2..) => *count -= 1,
             _ => drop(due.remove(&self.key)),
         }
-        self.shared
-            .running
-            .fetch_sub(usize::from(self.has_thread), SeqCst);
     }
 }
 
@@ -87,6 +91,12 @@ impl Control {
                 tokio::time::sleep(POLL).await;
             }
         }
+    }
+
+    /// Counts a run, so that a shutdown waits for it.
+    pub(crate) fn count_run(&self) -> Running {
+        self.scheduler.shared.running.fetch_add(1, SeqCst);
+        Running(self.scheduler.shared.clone())
     }
 
     pub(super) fn wake_scheduler(&self) {
@@ -111,28 +121,29 @@ impl Control {
     fn due(&self, last: i64, now: i64) -> Vec<Run> {
         let (shared, snapshot) = (&self.scheduler.shared, self.snapshot.load_full());
         let first = (last + 1).max(now - LATE.as_secs() as i64);
+        if first > now {
+            return Vec::new();
+        }
+        let earlier = shared.due.lock().clone();
         let runs = snapshot.triggers().filter_map(|trigger| {
             let second = (first..=now)
                 .rev()
                 .find(|second| trigger.cron.fires_at(*second))?;
-            let (key, mut due) = (&trigger.key, shared.due.lock());
-            let count = due.entry(key.clone()).or_default();
-            if *count >= OVERLAP {
+            let key = &trigger.key;
+            if earlier.get(key).is_some_and(|count| *count >= OVERLAP) {
                 skip(
                     key,
                     "earlier runs have not ended: lower `limits.wall`, or run it less often",
                 );
                 return None;
             }
-            *count += 1;
+            *shared.due.lock().entry(key.clone()).or_default() += 1;
             Some(Run {
                 key: key.clone(),
-                module: trigger.module.clone(),
                 cron: trigger.text.clone(),
                 id: format!("{}/{}/{}/{second}", key.namespace, key.name, trigger.index),
                 second,
                 shared: shared.clone(),
-                has_thread: false,
             })
         });
         runs.collect()
@@ -171,7 +182,7 @@ fn watch(control: &Weak<Control>) {
         while control.scheduler.shared.running.load(SeqCst) < THREADS
             && let Some(run) = waiting.pop_front()
         {
-            run.start(control.ledger.clone());
+            run.start(&control, second);
         }
         drop(control);
         let rest =
@@ -185,16 +196,34 @@ fn watch(control: &Weak<Control>) {
 }
 
 impl Run {
-    fn start(mut self, ledger: Arc<Ledger>) {
-        self.shared.running.fetch_add(1, SeqCst);
-        self.has_thread = true;
+    /// The current version of the module, if it still has the expression.
+    fn module(&self, control: &Control) -> Option<Arc<JsModule>> {
+        let snapshot = control.snapshot.load();
+        let trigger = snapshot
+            .triggers()
+            .find(|one| one.key == self.key && one.text == self.cron);
+        trigger.map(|trigger| trigger.module.clone())
+    }
+
+    fn start(self, control: &Control, now: i64) {
+        let Some(module) = self.module(control) else {
+            return;
+        };
+        // The claim of another node may have expired by now.
+        if now - self.second > CLAIMS.1.whole_seconds() / 2 {
+            return skip(
+                &self.key,
+                "it has waited five minutes for the runs of other modules",
+            );
+        }
+        let (ledger, running) = (control.ledger.clone(), control.count_run());
         let key = self.key.clone();
         let thread = std::thread::Builder::new().name("dgate-run".to_owned());
         let started = thread.spawn(move || {
-            let run = self;
+            let (run, _running) = (self, running);
             match run.claim(&ledger) {
                 // It logs its own failure.
-                Ok(true) => drop(run.module.run_scheduled(&run.cron, run.second * 1000)),
+                Ok(true) => drop(module.run_scheduled(&run.cron, run.second * 1000)),
                 Ok(false) => {}
                 Err(error) => skip(
                     &run.key,

@@ -31,6 +31,8 @@ pub(crate) mod testing;
 mod tests;
 
 pub(crate) use bridge::coding::decoded;
+#[cfg(dgate_fuzz)]
+pub(crate) use builtins::fuzz;
 #[cfg(feature = "cli")]
 pub(crate) use builtins::node_modules;
 pub use compile::files::LoadError;

@@ -227,7 +227,8 @@ impl Plan<'_> {
         let by = referrers(&self.next, &key);
         let cascade =
             self.options.cascade && matches!(key.kind, Kind::Namespace | Kind::Collection);
-        if !by.is_empty() && !cascade {
+        // A collection contains only its documents, and not the modules that name it.
+        if !(by.is_empty() || cascade && key.kind == Kind::Namespace) {
             return Err(Rejection::Referenced { key, by });
         }
         self.empty(&key, cascade);

@@ -58,7 +58,7 @@ async fn what_env_names_must_exist_and_stay() {
     for key in [
         "secret/default/one",
         "secret/default/two",
-        "collection/default/kv",
+        "collection/default/kv?cascade=true",
     ] {
         let refused = gateway
             .admin("DELETE", &format!("/api/v1/{key}"), None)
@@ -116,4 +116,24 @@ async fn fetch_beside_a_hook_needs_the_field_api() {
             .1
             .contains("remove `requestHandler`")
     );
+}
+
+#[tokio::test]
+async fn modules_that_share_a_library_keep_their_own_values_and_listeners() {
+    let source = |name| {
+        format!(
+        "import {{ seen }} from './lib'; const early = KEY;
+         addEventListener('fetch', (event) => event.respondWith(Response.json(['{name}', early, KEY, ...seen])));"
+    )
+    };
+    let module =
+        |name| json!({"name": name, "source": source(name), "env": {"KEY": name, "SAME": "same"}});
+    let route = |name| json!({"name": name, "paths": [format!("/{name}")], "modules": [name]});
+    let library = json!({"name": "lib", "source": "export const seen = [process.env.KEY, process.env.SAME];"});
+    let gateway = TestGateway::start(json!({"namespaces": [{"name": "default"}],
+        "modules": [module("a"), module("z"), library], "routes": [route("a"), route("z")]}));
+    for name in ["a", "z"] {
+        let shown = get(gateway.addr(), &format!("/{name}")).await.json();
+        assert_eq!(shown, json!([name, name, name, null, "same"]));
+    }
 }

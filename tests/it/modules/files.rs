@@ -53,7 +53,7 @@ async fn reads_source_files_at_the_start_and_on_sighup() {
 fn reports_errors_of_source_files_with_positions() {
     let place = Place::new()
         .file("fn.ts", HANDLER)
-        .file("conf/big.ts", &"x".repeat(1024 * 1024 + 1));
+        .file("conf/big.ts", &"x".repeat(8 * 1024 * 1024 + 1));
     std::fs::write(place.path().join("conf/latin.ts"), b"// a\n// \xfc\n").unwrap();
     for (module, at, word) in [
         ("      source_file: ghost.ts\n", "9:20", "conf/ghost.ts"),

@@ -72,6 +72,11 @@ async fn a_requested_run_ends_with_its_background_work() {
 
     for (body, limits, text) in [
         ("throw new Error('no ink')", json!({}), "no ink"),
+        (
+            "for (;;) await new Response('x').body.getReader().read(), await pause(5);",
+            json!({"wall": "100ms", "cpu": "5s"}),
+            "limits.wall",
+        ),
         ("for (;;);", json!({"cpu": "20ms"}), "limits.cpu"),
         (
             "await new Promise(() => {})",

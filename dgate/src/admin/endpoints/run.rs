@@ -35,8 +35,9 @@ pub(super) async fn run(call: Call) -> Answer {
         )
     };
     let permit = RUNS.try_acquire().map_err(busy)?;
+    let held = (permit, control.count_run());
     off_the_runtime(move || {
-        let _permit = permit;
+        let _held = held;
         let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
         let failed =
             |detail| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "module_error", detail);

@@ -30,6 +30,8 @@ const OPTIONS: &[&str] = &[
     "--conditions=workerd,worker,browser,module",
     "--define:process.env.NODE_ENV=\"production\"",
     "--define:global=globalThis",
+    // Packages that work on Workers find out by this where `env` is.
+    "--define:navigator.userAgent=\"Cloudflare-Workers\"",
     // Error classes often take their `name` from their constructor, which esbuild may rename.
     "--keep-names",
     "--loader:.html=text",

@@ -256,7 +256,7 @@ impl Problem {
             }
             StatusCode::SERVICE_UNAVAILABLE => &again,
             StatusCode::CONFLICT if !self.referrers.is_empty() => {
-                "delete these first, or change them; --cascade deletes a namespace or a collection with everything in it"
+                "delete these first, or change them; --cascade deletes a namespace with everything in it, or a collection with its documents"
             }
             _ if self.is_unknown_call() => {
                 "is --admin the address of a gateway's Admin API, and does its version support this request?"

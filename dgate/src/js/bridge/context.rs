@@ -285,7 +285,13 @@ impl<'js> Context<'js> {
                     .map(|exchange| cf::object(&ctx, &exchange))
                     .transpose()
             };
-            object.prop("cf", Accessor::new_get(get).configurable())?;
+            let set = |this: This<Object<'js>>, value: Value<'js>| {
+                this.0.prop(
+                    "cf",
+                    Property::from(value).writable().enumerable().configurable(),
+                )
+            };
+            object.prop("cf", Accessor::new(get, set).configurable())?;
         }
         let client = object.into_value();
         self.client = Some(client.clone());

@@ -19,19 +19,16 @@ use http::header::{CONTENT_TYPE, HeaderMap};
 use http::request::Parts;
 use parking_lot::MappedMutexGuard;
 use rquickjs::{Class, Ctx, Exception, Promise, Result};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The most calls by one handler, unless `limits.fetches` is higher.
 const CALLS: u32 = 50;
 
-/// The request head for `ctx.passThroughOnException()`, in the variables of the exchange.
-#[derive(Clone)]
-pub(crate) struct PassThrough {
-    /// The name of the module that has asked for it.
-    pub(crate) module: Arc<str>,
-    pub(crate) head: Parts,
-}
+/// The request heads for `ctx.passThroughOnException()` by the name of the module, in the variables of the exchange.
+#[derive(Clone, Default)]
+pub(crate) struct PassThrough(pub(crate) BTreeMap<Arc<str>, Parts>);
 
 fn onward<'a>(ctx: &Ctx<'_>, call: &'a Call, what: &str) -> Result<MappedMutexGuard<'a, Onward>> {
     let found = parking_lot::MutexGuard::try_map(call.onward.lock(), Option::as_mut).ok();
@@ -84,6 +81,10 @@ pub(crate) fn begin<'js>(
         let next = count(ctx, &call)?;
         let url = request.href();
         let given = given.ok_or(rquickjs::Error::Unknown)?;
+        // A copy may go on as it came.
+        if request.method != given.try_borrow()?.method {
+            call.may_send(ctx, &request.method)?;
+        }
         let sent = request.pass_on(ctx, vm, &*given.try_borrow()?)?;
         let is_fetch = given.try_borrow()?.handled.is_some();
         let mut request = made(&*onward(ctx, &call, "ctx.next")?, sent, is_fetch);
@@ -200,12 +201,15 @@ pub(super) fn pass_through<'js>(
     };
     let onward = onward(ctx, call, "ctx.passThroughOnException")?;
     if sent.method.is_idempotent() || onward.used.as_ref().is_none_or(|used| used.calls == 0) {
-        let head = made(&onward, sent, given.handled.is_some()).into_parts().0;
-        let module = call.module.name.clone();
+        let mut head = made(&onward, sent, given.handled.is_some()).into_parts().0;
         // The extensions contain the exchange, which would then never be dropped.
-        let mut kept = PassThrough { module, head };
-        kept.head.extensions.remove::<dgate_core::Exchange>();
-        call.exchange().vars().insert(kept);
+        head.extensions.remove::<dgate_core::Exchange>();
+        let exchange = call.exchange();
+        exchange
+            .vars()
+            .get_or_insert_default::<PassThrough>()
+            .0
+            .insert(call.module.name.clone(), head);
     }
     Ok(())
 }

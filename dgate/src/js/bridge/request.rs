@@ -30,7 +30,7 @@ const REPEATED: u64 = 1024 * 1024;
 #[rquickjs::class]
 pub struct Request<'js> {
     #[qjs(skip_trace)]
-    method: Method,
+    pub(super) method: Method,
     #[qjs(skip_trace)]
     url: Address,
     headers: HeadersCell<'js>,
@@ -202,7 +202,7 @@ impl<'js> Request<'js> {
     /// `new Request(input, init)`.
     pub(crate) fn of(ctx: &Ctx<'js>, input: Value<'js>, init: Option<Value<'js>>) -> Result<Self> {
         let init = Init::of(ctx, "Request", init)?;
-        let other = input.as_object().and_then(downcast::<Request>);
+        let other = input.as_object().and_then(request_in);
         let mut request = match &other {
             Some(other) => {
                 let other = other.try_borrow()?;
@@ -235,7 +235,7 @@ impl<'js> Request<'js> {
                 }
             };
         }
-        let model = init.0.as_ref().and_then(downcast::<Request>);
+        let model = init.0.as_ref().and_then(request_in);
         if let Some(model) = &model {
             // The getter would create a signal, which most modules never use.
             let model = model.try_borrow()?;
@@ -523,6 +523,14 @@ impl<'js> Request<'js> {
         let mut copy = self.copy(Address::Text(self.href()));
         copy.body = self.body.tee(&ctx)?;
         Ok(copy)
+    }
+}
+
+/// The object as a request. Routers such as itty-router pass a `Proxy` of one to their handlers.
+fn request_in<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
+    match object.as_value().as_proxy() {
+        Some(proxy) => downcast(&proxy.target().ok()?),
+        None => downcast(object),
     }
 }
 

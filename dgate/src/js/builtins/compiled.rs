@@ -136,3 +136,23 @@ fn compile(modules: &[&'static Builtin]) -> Vec<Bytecode> {
     };
     compile().unwrap_or_else(|error| panic!("the built-in {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn all_modules_compile() {
+        for module in super::all() {
+            super::code(module);
+            let missing: Vec<_> = module
+                .globals
+                .iter()
+                .filter(|name| !super::exports(module).contains(**name))
+                .collect();
+            assert!(
+                missing.is_empty(),
+                "{} does not export {missing:?}",
+                module.name
+            );
+        }
+    }
+}

@@ -20,7 +20,7 @@ use dgate_core::{Body, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use rquickjs::function::{Func, Opt};
-use rquickjs::{Class, Ctx, Exception, Function, Object, Promise, Result, Value};
+use rquickjs::{Class, Ctx, Function, Object, Promise, Result, Value};
 use std::sync::Arc;
 use url::Url;
 
@@ -71,10 +71,7 @@ fn work<'js>(
     let call = vm.call(ctx, "fetch")?;
     call.count_fetch(ctx)?;
     let sent = request.outgoing(ctx)?;
-    if !matches!(sent.method, Method::GET | Method::HEAD) {
-        let allowed = call.may_write("fetch with another method than GET or HEAD");
-        allowed.map_err(|message| Exception::throw_type(ctx, &message))?;
-    }
+    call.may_send(ctx, &sent.method)?;
     let (body, bytes) = sent.body.replayable(ctx, vm)?;
     let work = Work {
         owner: call.clone(),

@@ -30,6 +30,8 @@ use rquickjs::{Ctx, Error, Module, Object, Result, Value};
 use std::collections::BTreeSet;
 pub(super) use table::TEST;
 use table::{RUNTIME, all, find};
+#[cfg(dgate_fuzz)]
+pub(crate) use web::fuzz;
 
 /// The most bytes of stack below the evaluation of an optional module.
 const DEEPEST: usize = 768 * 1024;

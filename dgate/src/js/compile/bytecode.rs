@@ -1,6 +1,6 @@
 //! Compiles transpiled modules to bytecode in a temporary runtime. Errors of the engine become faults with a position.
 
-use super::{Fault, Prepared, key};
+use super::{Fault, Prepared, key, top_level};
 use crate::js::builtins;
 use crate::js::engine::code::sibling;
 use crate::js::engine::failure::{Failure, Thrown, thrown};
@@ -9,6 +9,7 @@ use crate::js::engine::raw::{self, Bytecode};
 use crate::js::engine::trace::{File, Maps};
 use parking_lot::Mutex;
 use rquickjs::{CaughtError, Context, Runtime};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -24,13 +25,17 @@ pub(super) fn bytecode(
     let runtime = Runtime::new().map_err(|e| broken(e.to_string()))?;
     runtime.set_max_stack_size(1024 * 1024);
     let done = Arc::new(Mutex::new(BTreeMap::new()));
-    let sources: BTreeMap<String, Arc<Prepared>> = members
+    let marks = top_level::needs_markers(members);
+    let sources: BTreeMap<String, (usize, Arc<Prepared>)> = members
         .iter()
-        .map(|m| (key(&m.module.name), m.clone()))
+        .enumerate()
+        .map(|(index, m)| (key(&m.module.name), (index, m.clone())))
         .collect();
     let sources = Arc::new(sources);
     let (known, by_name, compiled) = (sources.clone(), sources.clone(), done.clone());
-    let resolve = move |_: &str, name: &str| match builtins::exists(name) {
+    let resolve = move |_: &str, name: &str| match builtins::exists(name)
+        || top_level::marker(name).is_some()
+    {
         true => Some(name.to_owned()),
         false => sibling(name, |name| known.contains_key(name)),
     };
@@ -38,7 +43,12 @@ pub(super) fn bytecode(
         if let Some(builtin) = builtins::code(name) {
             return Some(raw::load(ctx, builtin));
         }
-        let made = raw::compile(ctx, name, &by_name.get(name)?.out.code, true);
+        let source = match by_name.get(name) {
+            Some((index, one)) if marks => Cow::Owned(top_level::marked(&one.out.code, *index)),
+            Some((_, one)) => Cow::Borrowed(&*one.out.code),
+            None => Cow::Owned(top_level::marker(name)?),
+        };
+        let made = raw::compile(ctx, name, &source, true);
         Some(made.map(|(module, code)| {
             compiled.lock().insert(name.to_owned(), code);
             module

@@ -8,6 +8,7 @@ mod bytecode;
 pub(super) mod files;
 mod handlers;
 mod imports;
+mod top_level;
 
 use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::js::engine::env::{Env, Secrets};
@@ -211,11 +212,7 @@ impl Engine {
             modules: code,
             maps: maps.clone(),
             names: members.iter().map(|m| key(&m.module.name)).collect(),
-            env: match members {
-                [one] => one.env.clone(),
-                _ => Env::new(members.iter().flat_map(|m| m.env.values.clone()).collect()),
-            },
-            has_script: members.iter().any(|m| m.out.exports.is_empty()),
+            top_level: top_level::of(members).into(),
             memory: memory.unwrap_or(usize::MAX),
             test: None,
             natives: None,
@@ -358,8 +355,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         modules: bytecode(&members, &maps)?,
         maps,
         names: Vec::new(),
-        env: Env::new(BTreeMap::new()),
-        has_script: false,
+        top_level: Arc::default(),
         memory,
         test: test.map(key),
         natives: None,

@@ -10,6 +10,7 @@ use super::operation::Started;
 use dgate_core::exchange::{Client, WeakExchange};
 use dgate_core::{Error, ErrorKind, Exchange};
 use futures_util::task::AtomicWaker;
+use http::Method;
 use parking_lot::Mutex;
 use rquickjs::{Ctx, Exception, Result};
 use std::borrow::Cow;
@@ -146,6 +147,15 @@ impl Call {
             )),
             false => Ok(()),
         }
+    }
+
+    /// The same check for a request with this method.
+    pub(crate) fn may_send(&self, ctx: &Ctx<'_>, method: &Method) -> Result<()> {
+        if matches!(*method, Method::GET | Method::HEAD) {
+            return Ok(());
+        }
+        let allowed = self.may_write("fetch with another method than GET or HEAD");
+        allowed.map_err(|message| Exception::throw_type(ctx, &message))
     }
 
     /// Counts a call of `fetch`.

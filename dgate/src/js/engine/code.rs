@@ -17,16 +17,27 @@ pub(crate) struct Code {
     pub(crate) maps: Arc<Maps>,
     /// The names by index.
     pub(crate) names: Vec<String>,
-    /// The `env` of all modules together, for code that runs while they are loaded.
-    pub(crate) env: Arc<Env>,
-    /// Whether a module exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
-    pub(crate) has_script: bool,
+    /// By index. Empty for a test.
+    pub(crate) top_level: Arc<[TopLevel]>,
     /// The largest memory limit in the group, in bytes.
     pub(crate) memory: usize,
     /// The module that is a test and may import `dgate/test`.
     pub(crate) test: Option<String>,
     /// Further native functions, for a test.
     pub(crate) natives: Option<Install>,
+}
+
+/// What a module sees while it is loaded.
+pub(crate) struct TopLevel {
+    pub(crate) env: Arc<Env>,
+    /// Whether it exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
+    pub(crate) is_script: bool,
+}
+
+impl TopLevel {
+    pub(crate) fn needs_globals(&self) -> bool {
+        self.is_script && !self.env.values.is_empty()
+    }
 }
 
 /// Adds native functions to `native`, the object that built-in modules import as `dgate:native`.

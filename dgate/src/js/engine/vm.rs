@@ -4,8 +4,7 @@
 
 use super::call::Call;
 use super::clock::Clock;
-use super::code::Hook;
-use super::env::Env;
+use super::code::{Hook, TopLevel};
 use super::glue::Glue;
 use super::operation::{Outcome, Started, dom, settle, throw_dom};
 use super::raw::{Charge, Memory};
@@ -107,8 +106,10 @@ pub(crate) struct Vm<'js> {
     pub(crate) glue: RefCell<Option<Glue<'js>>>,
     /// The exports of the optional built-in modules that are loaded. `None` while one is evaluated.
     pub(crate) optional: RefCell<BTreeMap<String, Option<Object<'js>>>>,
-    /// The `env` outside any invocation, and the objects for each `env` by its id.
-    pub(crate) env: Arc<Env>,
+    /// What each module sees while it is loaded, and the index of the one that is being loaded.
+    pub(crate) top_level: Arc<[TopLevel]>,
+    pub(crate) loading: Cell<usize>,
+    /// The objects for each `env`, by its id.
     pub(crate) envs: RefCell<ById<Object<'js>>>,
     /// An address on the stack from before the engine was entered.
     pub(crate) stack_top: Cell<usize>,
@@ -137,7 +138,7 @@ impl<'js> Vm<'js> {
         clock: Arc<Clock>,
         memory: Arc<Memory>,
         maps: Arc<Maps>,
-        env: Arc<Env>,
+        top_level: Arc<[TopLevel]>,
     ) -> Self {
         Self {
             clock,
@@ -147,7 +148,8 @@ impl<'js> Vm<'js> {
             exports: RefCell::default(),
             glue: RefCell::default(),
             optional: RefCell::default(),
-            env,
+            top_level,
+            loading: Cell::default(),
             envs: RefCell::default(),
             stack_top: Cell::default(),
             pending: RefCell::default(),

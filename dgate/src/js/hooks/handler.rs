@@ -69,18 +69,17 @@ impl JsModule {
         spare: Spare,
         next: Next,
     ) -> Flow<Response> {
-        let is_own = ctx
-            .vars()
-            .get::<PassThrough>()
-            .is_some_and(|kept| kept.module == self.0.meta.name);
-        if !is_own || error.kind() != ErrorKind::Module || spare.is_touched() {
+        if error.kind() != ErrorKind::Module || spare.is_touched() {
             return Err(error.into());
         }
-        let kept = ctx.vars().remove::<PassThrough>();
-        let Some((kept, body)) = kept.zip(spare.take()) else {
+        let head = ctx
+            .vars()
+            .get_mut::<PassThrough>()
+            .and_then(|kept| kept.0.remove(&self.0.meta.name));
+        let Some((head, body)) = head.zip(spare.take()) else {
             return Err(error.into());
         };
-        let mut req = Request::from_parts(kept.head, body);
+        let mut req = Request::from_parts(head, body);
         ctx.attach(&mut req);
         Ok(next.run(req).await?)
     }

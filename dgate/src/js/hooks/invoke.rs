@@ -104,10 +104,9 @@ impl JsModule {
         });
         let convert = ending(move |ctx, vm, value| {
             let keep = two.background.load(Relaxed) > 0;
-            // The work of `waitUntil` may still pass the request of `fetch` on.
-            let context = match keep && hook == Hook::Fetch {
-                true => vm.contexts.borrow().get(two.id).cloned(),
-                false => vm.contexts.borrow_mut().remove(two.id),
+            let context = match hook {
+                Hook::Fetch => vm.contexts.borrow().get(two.id).cloned(),
+                _ => vm.contexts.borrow_mut().remove(two.id),
             };
             let context = context.as_ref().and_then(|context| context.as_class());
             let context = context.ok_or(rquickjs::Error::Unknown)?;
@@ -118,7 +117,12 @@ impl JsModule {
                 context,
                 keep,
             };
-            convert(&finished, value)
+            let converted = convert(&finished, value);
+            // The work of `waitUntil`, and the code behind a stream, may still pass the request of `fetch` on.
+            if hook == Hook::Fetch && two.background.load(Relaxed) == 0 {
+                vm.contexts.borrow_mut().remove(two.id);
+            }
+            converted
         });
         let (owner, is_copy) = (call.clone(), ctx.is_shadow());
         let end = move |result: Result<T, Failure>| {

@@ -79,7 +79,8 @@ impl JsModule {
             let context = instance(vm, |known| &known.context, Context::new(own, None, None))?;
             function.call((event, env, context))
         });
-        let mut invocation = Invocation::new(self.0.group.fresh()?, call, Instant::now());
+        let mut invocation =
+            Invocation::new(self.0.group.fresh()?, call, Instant::now()).without_client();
         let result = invocation.run(begin, ending(|_, _, _| Ok(()))).await;
         result.and(invocation.complete().await)
     }

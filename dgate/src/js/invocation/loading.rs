@@ -17,6 +17,9 @@ use std::sync::Arc;
 pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
     let (known, code) = (code.clone(), code.clone());
     let resolve = move |ctx: &Ctx<'_>, base: &str, name: &str| {
+        if known.modules.contains_key(name) {
+            return Some(name.to_owned());
+        }
         let is_test = known.test.as_deref() == Some(base);
         let builtin = builtins::resolve(ctx, base, name, is_test).map(str::to_owned);
         builtin.or_else(|| sibling(name, |name| known.modules.contains_key(name)))
@@ -40,7 +43,7 @@ pub(super) fn load<'js>(
         clock.clone(),
         memory.clone(),
         code.maps.clone(),
-        code.env.clone(),
+        code.top_level.clone(),
     ))
     .map_err(|_| rquickjs::Error::Unknown)?;
     vm(ctx)?.mark_stack();
@@ -56,7 +59,7 @@ pub(super) fn load<'js>(
     let glue = Glue::read_from(&runtime, &prototypes)?;
     let vm = vm(ctx)?;
     vm.glue.replace(Some(glue));
-    if code.has_script && !code.env.values.is_empty() {
+    if matches!(&*code.top_level, [one] if one.needs_globals()) {
         workers::expose_env(ctx)?;
     }
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
@@ -66,13 +69,11 @@ pub(super) fn load<'js>(
         hooks.push(functions(&exports)?);
         vm.exports.borrow_mut().push(exports);
     }
-    for hook in [Hook::Fetch, Hook::Scheduled] {
-        let listener = workers::listener(&vm, hook)?;
-        for own in hooks
-            .iter_mut()
-            .map(|functions| &mut functions[hook as usize])
-        {
-            *own = own.take().or_else(|| listener.clone());
+    for (index, functions) in hooks.iter_mut().enumerate() {
+        for hook in [Hook::Fetch, Hook::Scheduled] {
+            if functions[hook as usize].is_none() {
+                functions[hook as usize] = workers::listener(&vm, hook, index)?;
+            }
         }
     }
     vm.hooks.replace(hooks);

@@ -60,6 +60,8 @@ pub(crate) struct Invocation {
     stage: Stage,
     /// Whether it counts in `Present::asked`. It does as long as a caller waits for one of its own results.
     counts: bool,
+    /// Whether chunks of streams start the time limits again.
+    renews: bool,
     operations: Operations,
     started: Vec<Started>,
     /// Finished operations that the engine has not processed yet.
@@ -101,12 +103,19 @@ impl Invocation {
             call,
             stage: Stage::Asked,
             counts: true,
+            renews: true,
             operations: Operations::default(),
             started: Vec::new(),
             ended: VecDeque::new(),
             begun,
             wall: None,
         }
+    }
+
+    /// Makes the time limits hold for the whole invocation, because no client can end an endless stream.
+    pub(crate) fn without_client(mut self) -> Self {
+        self.renews = false;
+        self
     }
 
     /// Calls a function in the engine and waits for its promise. `convert` turns the result into a Rust value, inside
@@ -205,7 +214,10 @@ impl Invocation {
             self.call.waker.register(cx.waker());
             self.take_ended(cx);
             // Background work that sends nothing must end, even if it reads an endless stream.
-            if self.call.has_streamed() && (self.stage == Stage::Asked || self.call.sending() > 0) {
+            if self.call.has_streamed()
+                && self.renews
+                && (self.stage == Stage::Asked || self.call.sending() > 0)
+            {
                 streamed += self.call.renew(self.begun.elapsed());
                 if streamed > SLICE && pin!(tokio::task::yield_now()).poll(cx).is_pending() {
                     return Poll::Pending;
@@ -288,6 +300,7 @@ impl Invocation {
             of_copy: self.of_copy.take(),
             stage,
             counts: std::mem::replace(&mut self.counts, false),
+            renews: self.renews,
             operations: std::mem::take(&mut self.operations),
             started: std::mem::take(&mut self.started),
             ended: std::mem::take(&mut self.ended),

@@ -5,12 +5,11 @@ use crate::js::{JsModule, builtins};
 
 #[tokio::test]
 async fn public_modules_export_the_listed_names() {
-    for name in builtins::public() {
+    for name in builtins::public().chain(builtins::node_modules()) {
         let source = format!(
             "import * as all from '{name}'; export const requestHandler = () => Object.keys(all).sort().join();"
         );
-        let mut listed = builtins::exports(name, false).unwrap().to_vec();
-        listed.sort_unstable();
+        let listed = Vec::from_iter(builtins::exports(name, false).unwrap().iter().cloned());
         let found = answer(&compiled(&module(source))).await.unwrap();
         assert_eq!(found, listed.join(","), "{name}");
     }

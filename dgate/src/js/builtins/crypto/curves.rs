@@ -11,7 +11,7 @@ use aws_lc_rs::encoding::{
 };
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, ParsedPublicKey};
 
-const BAD: Fail = Fail::Data("not a key of this curve");
+const BAD: Fail = Fail::Data("not a key of this curve, or not strict DER");
 const FAILED: Fail = Fail::Operation("signing failed");
 
 /// A public key for ECDSA or ECDH.

@@ -78,7 +78,7 @@ impl Codec {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     Header,
     Data,
     Trailer,
@@ -90,9 +90,9 @@ enum Direction {
     Decompress(Decompress),
 }
 
-struct State {
+pub(super) struct State {
     direction: Direction,
-    stage: Stage,
+    pub(super) stage: Stage,
     /// The checksum of the plain data. Only gzip has one.
     crc: Option<Crc>,
     /// The part of the header or trailer that has arrived.
@@ -100,7 +100,7 @@ struct State {
 }
 
 impl State {
-    fn new(format: &str, compresses: bool) -> Self {
+    pub(super) fn new(format: &str, compresses: bool) -> Self {
         let (is_gzip, is_zlib) = (format == "gzip", format == "deflate");
         Self {
             direction: match compresses {
@@ -114,7 +114,7 @@ impl State {
     }
 
     /// Works on the current stage, and returns how much of the input it has read. `output` is empty and does not grow.
-    fn step(&mut self, input: &[u8], output: &mut Vec<u8>, last: bool) -> Step<usize> {
+    pub(super) fn step(&mut self, input: &[u8], output: &mut Vec<u8>, last: bool) -> Step<usize> {
         let compresses = matches!(self.direction, Direction::Compress(_));
         match self.stage {
             Stage::Header if compresses => {

@@ -7,6 +7,8 @@
 
 mod deflate;
 mod encoding;
+#[cfg(any(test, dgate_fuzz))]
+pub(crate) mod fuzz;
 mod multipart;
 mod pattern;
 #[cfg(test)]

@@ -53,16 +53,16 @@ fn parts<'js>(
 }
 
 #[derive(Default)]
-struct Part {
+pub(super) struct Part {
     name: Option<String>,
     filename: Option<String>,
     /// The parameter `filename*` (RFC 8187).
     encoded_filename: Option<String>,
     kind: Option<String>,
-    content: Range<usize>,
+    pub(super) content: Range<usize>,
 }
 
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     body: &'a [u8],
     /// A line break, two dashes and the boundary.
     delimiter: memmem::Finder<'static>,
@@ -71,7 +71,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(body: &'a [u8], boundary: &str) -> Parsed<Self> {
+    pub(super) fn new(body: &'a [u8], boundary: &str) -> Parsed<Self> {
         let delimiter = format!("\r\n--{boundary}");
         let mut reader = Self {
             body,
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn part(&mut self) -> Parsed<Option<Part>> {
+    pub(super) fn part(&mut self) -> Parsed<Option<Part>> {
         let Some(start) = self.next else {
             return Ok(None);
         };

@@ -3,8 +3,21 @@ import { natives } from "dgate:idl";
 
 export type Env = Record<string, unknown>;
 
-/** The `env` of the running hook, or that of the modules that are being loaded. */
-export const { current } = natives<{ current(): Env }>("dgate:workers/env");
+interface Natives {
+  /** The `env` of the running hook, or that of the module that is being loaded. */
+  current(): Env;
+  /** The index of that module in its group. */
+  owner(): number;
+  loads(index: number): boolean;
+}
+
+const native = natives<Natives>("dgate:workers/env");
+export const { current, owner } = native;
+
+/** Runs right before the code at the top level of the module with this index. */
+export function begin(index: number): void {
+  if (native.loads(index)) expose();
+}
 
 /** Makes each value a global, unless there is one of its name. The globals follow the route of the request. */
 export function expose(): void {

@@ -1,6 +1,6 @@
 // The events of the global object: `fetch` and `scheduled` for the older form of Workers, `unhandledrejection` and `error`.
 import { dictionary, need, tag } from "dgate:idl";
-import { type Env, expose } from "dgate:workers/env";
+import { type Env, expose, owner } from "dgate:workers/env";
 
 type Listener = Parameters<EventTarget["addEventListener"]>[1];
 interface Context {
@@ -100,7 +100,7 @@ class FetchEvent extends ExtendableEvent {
   static handle(request: Request, _: Env, context: Context): unknown {
     expose();
     const event = new FetchEvent(request, context);
-    for (const listener of [...handlers.fetch]) {
+    for (const listener of [...handlersOf(owner()).fetch]) {
       call(listener, event);
       if (event.#response) return event.#response.given;
     }
@@ -114,20 +114,29 @@ class ScheduledEvent extends ExtendableEvent {
 
   static handle({ cron, scheduledTime }: Trigger, _: Env, context: Context): unknown {
     const event = Object.assign(new ScheduledEvent("scheduled", context), { cron, scheduledTime });
-    return Promise.all([...handlers.scheduled].map((listener) => call(listener, event)));
+    return Promise.all([...handlersOf(owner()).scheduled].map((listener) => call(listener, event)));
   }
 }
 
 for (const type of [ErrorEvent, PromiseRejectionEvent, FetchEvent, ScheduledEvent]) tag(type as never);
 
-/** An exception of these listeners fails the request or the run, so no `EventTarget` may catch it. */
-const handlers = { fetch: new Set<Listener>(), scheduled: new Set<Listener>() };
+type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
+
+/** By module. An exception of these listeners fails the request or the run, so no `EventTarget` may catch it. */
+const handlers: Handlers[] = [];
+
+function handlersOf(module: number): Handlers {
+  handlers[module] ??= { fetch: new Set(), scheduled: new Set() };
+  return handlers[module];
+}
+
 const target = new EventTarget();
 
 const call = (listener: Listener, event: Event): unknown =>
   typeof listener === "function" ? listener.call(globalThis, event) : listener?.handleEvent(event);
 
-const listenersOf = (type: string) => (type === "fetch" || type === "scheduled" ? handlers[type] : undefined);
+const listenersOf = (type: string) =>
+  type === "fetch" || type === "scheduled" ? handlersOf(owner())[type] : undefined;
 
 let reports = false;
 
@@ -167,9 +176,9 @@ export function removeEventListener(...args: Parameters<EventTarget["removeEvent
 
 export const dispatchEvent = (event: Event): boolean => target.dispatchEvent(event);
 
-/** The handler that stands for the listeners of this type, if there are any. */
-export function handler(type: keyof typeof handlers) {
-  if (handlers[type].size === 0) return undefined;
+/** The handler that stands for the listeners of a module, if there are any. */
+export function handler(type: keyof Handlers, module: number) {
+  if (handlersOf(module)[type].size === 0) return undefined;
   return type === "fetch" ? FetchEvent.handle : ScheduledEvent.handle;
 }
 

@@ -55,6 +55,12 @@ function keyOf(key: unknown): string {
   return text;
 }
 
+/** Ids of documents have no control characters. `␛` and two digits stand for one, and `␛ff` for the sign itself. */
+const idOf = (key: string) =>
+  key.replace(/[\p{Cc}␛]/gu, (sign) => `␛${Math.min(sign.charCodeAt(0), 255).toString(16).padStart(2, "0")}`);
+const nameOf = (id: string) =>
+  id.replace(/␛([0-9a-f]{2})/g, (_, code) => (code === "ff" ? "␛" : String.fromCharCode(Number.parseInt(code, 16))));
+
 function kindOf(options: GetOptions): Kind {
   const kind = (typeof options === "object" ? options?.type : options) ?? "text";
   if (["text", "json", "arrayBuffer", "stream"].includes(kind)) return kind;
@@ -105,7 +111,7 @@ function lifetime({ expiration, expirationTtl }: PutOptions): number | undefined
   if ((expirationTtl ?? expiration ?? null) === null) return undefined;
   const seconds = Number(expirationTtl ?? Number(expiration) - Date.now() / 1000);
   if (seconds > 0 && seconds < 2 ** 31) return seconds;
-  throw new TypeError("the expiry must be in the future: `expirationTtl` and `expiration` are in seconds");
+  throw new TypeError("the expiry must be in the next 68 years: `expirationTtl` and `expiration` are in seconds");
 }
 
 class KVNamespace {
@@ -116,7 +122,7 @@ class KVNamespace {
   }
 
   async #read(key: unknown, kind: Kind): Promise<{ value: unknown; metadata: unknown } | null> {
-    const found = await placed<{ data: string } | null>(native.stateGet(this.#name, keyOf(key), false));
+    const found = await placed<{ data: string } | null>(native.stateGet(this.#name, idOf(keyOf(key)), false));
     if (found === null) return null;
     const { value, about } = unwrap(found.data);
     return { value: convert(value, kind), metadata: about.metadata ?? null };
@@ -148,19 +154,22 @@ class KVNamespace {
     const isPlain = content.text !== undefined && seconds === undefined && metadata === undefined;
     const json = JSON.stringify(isPlain ? content.text : { $kv: { expiration, metadata }, ...content });
     const ttl = seconds && `${Math.ceil(seconds * 1000)}ms`;
-    await placed(native.statePut(this.#name, name, json, undefined, ttl));
+    await placed(native.statePut(this.#name, idOf(name), json, undefined, ttl));
   }
 
   async delete(key: unknown): Promise<void> {
-    await placed(native.stateDelete(this.#name, keyOf(key)));
+    await placed(native.stateDelete(this.#name, idOf(keyOf(key))));
   }
 
   async list(options?: ListOptions | null) {
     const { prefix, limit, cursor } = options ?? {};
     const { items, next } = await placed(
-      keys(this.#name, usv(prefix ?? ""), Number(limit || PAGE), cursor || undefined),
+      keys(this.#name, idOf(usv(prefix ?? "")), Number(limit || PAGE), cursor || undefined),
     );
-    const page = { keys: items.map(({ name, about }) => ({ name, ...about })), list_complete: next === undefined };
+    const page = {
+      keys: items.map(({ name, about }) => ({ name: nameOf(name), ...about })),
+      list_complete: next === undefined,
+    };
     return { ...page, ...(next === undefined ? {} : { cursor: next }), cacheStatus: null };
   }
 }

@@ -20,10 +20,12 @@ pub(super) const PARTS: &[Builtin] = &[
 ];
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("current", Func::from(current))
+    native.set("current", Func::from(current))?;
+    native.set("owner", Func::from(owner))?;
+    native.set("loads", Func::from(loads))
 }
 
-/// The `env` of the running hook, or that of the modules that are being loaded.
+/// The `env` of the running hook, or that of the module that is being loaded.
 fn current(ctx: Ctx<'_>) -> Result<Object<'_>> {
     let vm = vm(&ctx)?;
     let running = vm
@@ -31,7 +33,28 @@ fn current(ctx: Ctx<'_>) -> Result<Object<'_>> {
         .borrow()
         .as_ref()
         .map(|call| call.module.env.clone());
-    env::object(&ctx, &vm, running.as_ref().unwrap_or(&vm.env))
+    let loading = || Some(vm.top_level.get(vm.loading.get())?.env.clone());
+    match running.or_else(loading) {
+        Some(values) => env::object(&ctx, &vm, &values),
+        None => Object::new(ctx.clone()),
+    }
+}
+
+/// The index of the module whose hook runs, or that is being loaded.
+fn owner(ctx: Ctx<'_>) -> Result<usize> {
+    let vm = vm(&ctx)?;
+    let running = vm.current.borrow().as_ref().map(|call| call.module.index);
+    Ok(running.unwrap_or(vm.loading.get()))
+}
+
+/// Records which module is loaded next. Returns whether it needs its `env` in globals.
+fn loads(ctx: Ctx<'_>, index: usize) -> Result<bool> {
+    let vm = vm(&ctx)?;
+    vm.loading.set(index);
+    Ok(vm
+        .top_level
+        .get(index)
+        .is_some_and(|one| one.needs_globals()))
 }
 
 /// Makes the values of `env` globals.
@@ -41,10 +64,16 @@ pub(crate) fn expose_env(ctx: &Ctx<'_>) -> Result<()> {
         .call(())
 }
 
-/// The handler that calls the listeners for `fetch` or `scheduled`, if there are any.
-pub(crate) fn listener<'js>(vm: &Vm<'js>, hook: Hook) -> Result<Option<Function<'js>>> {
+/// The handler that calls the listeners of a module for `fetch` or `scheduled`, if there are any.
+pub(crate) fn listener<'js>(
+    vm: &Vm<'js>,
+    hook: Hook,
+    index: usize,
+) -> Result<Option<Function<'js>>> {
     match vm.loaded(EVENTS) {
-        Some(exports) => exports.get::<_, Function>("handler")?.call((hook.name(),)),
+        Some(exports) => exports
+            .get::<_, Function>("handler")?
+            .call((hook.name(), index)),
         None => Ok(None),
     }
 }

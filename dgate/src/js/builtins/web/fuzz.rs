@@ -1,0 +1,73 @@
+//! The fuzz target for what modules parse in bodies: multipart forms, and the frame of gzip.
+
+use super::deflate::{Stage, State};
+use super::multipart::Reader;
+use crate::fuzz::{FuzzTarget, cuts};
+use std::io::Read;
+
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
+    name: "bodies",
+    seeds: &[
+        b"--cut\r\nContent-Disposition: form-data; name=\"a\"; filename=\"b%22\\\".txt\"\r\nContent-Type: a/b\r\n\r\n1\r\n--cutlet\r\n\
+          --cut \r\ncontent-disposition: form-data; name=c; filename*=utf-8''d\r\n\r\n--cut--\r\n",
+        b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\x4b\x2f\x3a\xbc\x27\xb5\x2a\x13\0\xbd\x23\x24\xc3\x07\0\0\0",
+        b"\x1f\x8b\x08\x1c\0\0\0\0\0\x03\x02\0xyname\0note\0\x03\0\0\0\0\0\0\0\0\0",
+    ],
+    words: &[b"\r\n--cut", b"\r\n\r\n", b"--", b"\"", b"\\", b";", b"name=", b"\0", b"\xff\xff"],
+    check,
+};
+
+/// Inputs that decompress to more are not compared.
+const LARGEST: usize = 1 << 20;
+
+fn check(input: &[u8]) {
+    if let Ok(mut reader) = Reader::new(input, "cut") {
+        let mut end = 0;
+        while let Ok(Some(part)) = reader.part() {
+            assert!(end < part.content.start && part.content.start <= part.content.end);
+            end = part.content.end;
+            assert!(input[end..].starts_with(b"\r\n--cut"));
+        }
+    }
+    let [first, others @ ..] = cuts(input).map(|chunks| gunzip(&chunks));
+    assert!(others.iter().all(|other| *other == first));
+    if let Some(plain) = first {
+        let mut model = Vec::new();
+        assert!(
+            flate2::read::GzDecoder::new(input)
+                .read_to_end(&mut model)
+                .is_ok()
+        );
+        assert_eq!(plain, model);
+    }
+}
+
+/// The data, if the chunks are exactly one valid member.
+fn gunzip(chunks: &[&[u8]]) -> Option<Vec<u8>> {
+    let (mut state, mut plain) = (State::new("gzip", false), Vec::new());
+    for mut rest in chunks.iter().copied() {
+        loop {
+            let (mut output, stage) = (Vec::with_capacity(4096), state.stage);
+            let read = state.step(rest, &mut output, false).ok()?;
+            rest = &rest[read..];
+            plain.extend(&output);
+            if plain.len() > LARGEST {
+                return None;
+            }
+            if read == 0 && output.is_empty() && stage == state.stage {
+                break;
+            }
+        }
+        assert!(rest.is_empty());
+    }
+    (state.stage == Stage::End).then_some(plain)
+}
+
+#[test]
+fn properties_hold_for_mutations() {
+    assert_eq!(
+        gunzip(&[TARGET.seeds[1]]).as_deref(),
+        Some("grüezi".as_bytes())
+    );
+    TARGET.check_mutations(3000);
+}

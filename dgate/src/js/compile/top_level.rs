@@ -1,0 +1,65 @@
+//! Tells the modules of a group apart while they are loaded, so that each has its own `env` and its own listeners.
+//!
+//! A module gets one more import, after all others. The engine evaluates that marker right before the module's own code.
+
+use super::Prepared;
+use super::imports::specifiers;
+use crate::js::engine::code::{TopLevel, sibling};
+use crate::js::engine::env::Env;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The start of the name of a marker. The index of its module follows.
+const MARKER: &str = "dgate:begin/";
+
+/// What the code at the top level of each module sees.
+pub(super) fn of(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
+    let top_level = |one: &Arc<Prepared>| {
+        let key = super::key(&one.module.name);
+        let mut imports = members.iter().flat_map(|other| specifiers(&other.out));
+        let is_imported = imports.any(|import| sibling(import, |found| found == key).is_some());
+        TopLevel {
+            env: match is_imported && one.env.values.is_empty() {
+                true => agreed(members),
+                false => one.env.clone(),
+            },
+            is_script: one.out.exports.is_empty(),
+        }
+    };
+    members.iter().map(top_level).collect()
+}
+
+/// The values on which the modules do not disagree, for a library that has none of its own.
+fn agreed(members: &[Arc<Prepared>]) -> Arc<Env> {
+    let all = || members.iter().flat_map(|one| &one.env.values);
+    let mut values: BTreeMap<_, _> = all()
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect();
+    for (name, value) in all() {
+        if values.get(name) != Some(value) {
+            values.remove(name);
+        }
+    }
+    Env::new(values)
+}
+
+/// Whether the modules need markers.
+pub(super) fn needs_markers(members: &[Arc<Prepared>]) -> bool {
+    let differs = |one: &Arc<Prepared>| {
+        !one.env.values.is_empty() || one.out.code.contains("addEventListener")
+    };
+    members.len() > 1 && members.iter().any(differs)
+}
+
+/// The code of the module with this index, with the import of its marker.
+pub(super) fn marked(code: &str, index: usize) -> String {
+    format!("{code}\n;import \"{MARKER}{index}\";")
+}
+
+/// The source of the marker with this name.
+pub(super) fn marker(name: &str) -> Option<String> {
+    let index: usize = name.strip_prefix(MARKER)?.parse().ok()?;
+    Some(format!(
+        "import {{ begin }} from \"dgate:workers/env\"; begin({index});"
+    ))
+}
