@@ -200,6 +200,17 @@ describe("invalid input", () => {
     expect(() => new HTMLRewriter().transform(wide)).toThrow("charset utf-16");
   });
 
+  test("a :not that would match the wrong elements is refused", async () => {
+    for (const inner of [".a.b", "p.a", "i, [a][b]", ".a:not(.b)", ":not(.a, .b)", ":nth-child(2)#a", "a/**/.b"]) {
+      expect(() => on(`p:not(${inner})`, {})).toThrow('write "p:not(.a), p:not(.b)"');
+    }
+    for (const inner of [" .a , b ", '[a="].b,("]', ".a\\.b", ":nth-child(2n + 1)", "/* .a **/.b", ":not(.a), .b"]) {
+      on(`p.a.b:not(${inner}).c, a.b`, {});
+    }
+    const remove = on("p:not(.a), p:not(.b)", { element: (e) => e.remove() });
+    expect(await rewrite('<p class=a>1</p><p class="a b">2</p><p>3</p>', remove)).toBe('<p class="a b">2</p>');
+  });
+
   test("the deepest selectors work", async () => {
     const rewriter = on(`${":not(".repeat(32)}b${")".repeat(32)}`, { element: (e) => e.remove() });
     expect(await rewrite("<a></a><b></b>", rewriter.on("a ".repeat(511), { element() {} }))).toBe("<a></a>");
@@ -240,6 +251,49 @@ describe("invalid input", () => {
     }`;
     const gw = gateway({ modules: [{ source }], limits: { cpu: "20s", memory: "8MiB" } });
     expect((await (await gw.fetch("/")).json()).code).toBe("module_limit");
+  });
+});
+
+describe("memory", () => {
+  /** Rewrites `count` times `piece` with 4 MiB of memory. `rules` is code that adds handlers to `rewriter`. */
+  async function outcome(piece: string, count: number, rules: string): Promise<string> {
+    const source = `export async function requestHandler() {
+      const piece = new TextEncoder().encode(${JSON.stringify(piece)}), rewriter = new HTMLRewriter();
+      const big = "x".repeat(50000);
+      ${rules};
+      let sent = 0;
+      const body = new ReadableStream({ pull: (c) => (sent++ < ${count} ? c.enqueue(piece) : c.close()) });
+      for await (const _ of rewriter.transform(new Response(body)).body);
+      return { code: "fits" };
+    }`;
+    const gw = gateway({ modules: [{ source }], limits: { cpu: "20s", memory: "4MiB" } });
+    return (await (await gw.fetch("/")).json()).code;
+  }
+  const links = 'rewriter.on("a", { element() {} })';
+
+  for (const edit of ["append", "after"]) {
+    test(`the content of ${edit} counts until the end tag`, async () => {
+      const rules = `rewriter.on("li", { element(e) { e.${edit}(big, { html: true }); } })`;
+      expect(await outcome("<li>a", 100, rules)).toBe("module_limit");
+      expect(await outcome("<ul><li>a</ul>", 100, rules)).toBe("fits");
+    });
+  }
+
+  test("each rule of an open element counts", async () => {
+    const rules = 'for (let n = 0; n < 200; n++) rewriter.on("li", { element() {} })';
+    expect(await outcome("<li>", 200, rules)).toBe("module_limit");
+  });
+
+  test("only open elements count", async () => {
+    const closed = "<br><img><svg><path/></svg><ul><li><li></ul><script>a<b</script>";
+    expect(await outcome(closed.repeat(100), 30, links)).toBe("fits");
+    expect(await outcome("<i></b>".repeat(1000), 15, links)).toBe("module_limit");
+  });
+
+  test("a large value or comment is not a list of attributes", async () => {
+    const words = "1 2 ".repeat(100_000);
+    const page = `<svg><path d="${words}"/></svg><!--${words}-->`;
+    expect((await rewrite(page, on("a", { element() {} }).onDocument({ comments() {} }))) === page).toBe(true);
   });
 });
 

@@ -1,6 +1,6 @@
 // Encryption, key agreement and key wrapping of `crypto.subtle`. The cases of the older algorithms are in
 // `dgate/src/js/builtins/crypto/cases.rs`.
-import { expect, test } from "dgate/test";
+import { expect, gateway, test } from "dgate/test";
 
 const { subtle } = crypto;
 const hex = (bytes: ArrayBuffer) => Buffer.from(bytes).toString("hex");
@@ -190,3 +190,26 @@ test("timingSafeEqual compares buffers of one length", () => {
   ]);
   expect(() => subtle.timingSafeEqual(filled(2), filled(3))).toThrow(TypeError);
 });
+
+test(
+  "RSA keys count towards the memory limit with their native size",
+  async () => {
+    const algorithm = { name: "RSA-OAEP", hash: "SHA-256" };
+    const parameters = { ...algorithm, modulusLength: 2048, publicExponent: new Uint8Array([1, 0, 1]) };
+    const keys = (await subtle.generateKey(parameters, true, ["encrypt", "decrypt"])) as CryptoKeyPair;
+    for (const [format, key, count] of [
+      ["spki", keys.publicKey, 1000],
+      ["pkcs8", keys.privateKey, 320],
+    ] as const) {
+      const source = `export async function requestHandler() {
+        const kept = [], der = new Uint8Array([${new Uint8Array(await subtle.exportKey(format, key))}]);
+        const algorithm = ${JSON.stringify(algorithm)}, usages = ${JSON.stringify(key.usages)};
+        while (kept.length < ${count}) kept.push(await crypto.subtle.importKey("${format}", der, algorithm, true, usages));
+        return { code: "fits" };
+      }`;
+      const gw = gateway({ modules: [{ source }], limits: { cpu: "20s", memory: "4MiB" } });
+      expect((await (await gw.fetch("/")).json()).code).toBe("module_limit");
+    }
+  },
+  { timeout: "30s" },
+);

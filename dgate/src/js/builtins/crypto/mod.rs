@@ -4,9 +4,9 @@
 //! `crypto.js` implements the W3C interface: names, parameters, usages and formats. The functions here take a parsed
 //! key and bytes, and run one operation per call. Key material never becomes a JavaScript value, except by an export.
 //!
-//! Operations run synchronously in the engine. Most of them take microseconds. The others have a limit: RSA keys have
-//! at most 4096 bits (creating one takes seconds of the invocation's CPU time), and PBKDF2 has at most 600 000
-//! iterations. None starts after the CPU time of the invocation is over.
+//! Operations run synchronously in the engine. Most of them take microseconds. The others have a limit: imported RSA
+//! keys have at most 8192 bits and new ones 4096 (creating one takes seconds of the invocation's CPU time), and PBKDF2
+//! has at most 600 000 iterations. None starts after the CPU time of the invocation is over.
 
 mod aes;
 mod algorithm;
@@ -382,7 +382,13 @@ fn base(key: &CryptoKey) -> std::result::Result<&secret::Secret, Fail> {
 }
 
 fn material<'js>(ctx: &Ctx<'js>, key: CryptoKey) -> Result<Class<'js, Material>> {
-    let _charge = charge(ctx, key.bits() / 8)?;
+    // An RSA key holds its numbers in several forms, and values that are computed from them on the first use.
+    let copies = match key {
+        CryptoKey::RsaPublic(_) => 12,
+        CryptoKey::RsaPrivate(_) => 48,
+        _ => 1,
+    };
+    let _charge = charge(ctx, copies * (key.bits() / 8))?;
     Class::instance(ctx.clone(), Material { key, _charge })
 }
 

@@ -5,9 +5,11 @@
 //! handlers on these records and notes their edits. The second parser makes the same calls, and applies the edits
 //! ([`replay`]). [`rewrite`] holds both.
 
+mod memory;
 mod record;
 mod replay;
 mod rewrite;
+mod selector;
 
 use super::builtin::Builtin;
 

@@ -1,14 +1,16 @@
 //! The first parser of a document. It changes nothing, and describes each call of a handler as a JSON array for
 //! `tokens.ts`, such as `["text", 0, "hello", false]`.
 
+use super::memory::{ENTRY, Tally};
 use super::rewrite::{Handler, Plan};
 use crate::js::engine::clock::Clock;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, EndTag, SourceLocation, TextChunk};
-use lol_html::send::{Element, HtmlRewriter};
+use lol_html::send::{Element, ElementContentHandlers, HtmlRewriter};
 use lol_html::{HandlerResult, OutputSink};
 use parking_lot::Mutex;
 use serde::Serialize;
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -51,6 +53,8 @@ struct Log {
     last: Option<(Range<usize>, usize)>,
     /// Whether the parser had output.
     passed: bool,
+    /// The memory of both parsers for the open elements and their handlers.
+    open: Arc<Tally>,
 }
 
 #[derive(Clone)]
@@ -102,7 +106,9 @@ impl Handler for Shared {
         // It is not known yet whether the handler will call `onEndTag`.
         if let Some(handlers) = element.end_tag_handlers() {
             let log = self.clone();
+            let held = self.0.lock().open.hold(ENTRY);
             handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
+                drop(held);
                 log.add(&("endTag", call, tag.name()))?;
                 Ok(())
             }));
@@ -153,13 +159,34 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new(plan: &Plan, clock: Arc<Clock>) -> Self {
+        let open = Arc::new(Tally::default());
         let log = Shared(Arc::new(Mutex::new(Log {
             counter: Counter::new(clock),
             json: Vec::new(),
             last: None,
             passed: false,
+            open: open.clone(),
         })));
-        let parser = Some(HtmlRewriter::new(plan.settings(&log), log.clone()));
+        let mut settings = plan.settings(&log);
+        if let Some(any) = &plan.any {
+            // Only the parser knows which tags open an element, and which elements an end tag closes.
+            let size = plan.element;
+            let count = move |element: &mut Element<'_, '_>| -> HandlerResult {
+                // Each parser has up to two copies of the name.
+                let size = size + 4 * element.tag_name().len();
+                if let Some(handlers) = element.end_tag_handlers() {
+                    let held = open.hold(size);
+                    handlers.push(Box::new(move |_: &mut EndTag<'_>| -> HandlerResult {
+                        drop(held);
+                        Ok(())
+                    }));
+                }
+                Ok(())
+            };
+            let handlers = ElementContentHandlers::default().element(count);
+            settings = settings.append_element_content_handler((Cow::Borrowed(any), handlers));
+        }
+        let parser = Some(HtmlRewriter::new(settings, log.clone()));
         Self { parser, log }
     }
 
@@ -174,6 +201,11 @@ impl Recorder {
         let json = std::mem::take(&mut log.json);
         let records = String::from_utf8_lossy(json.get(1..).unwrap_or_default());
         Ok((format!("[{records}]"), std::mem::take(&mut log.passed)))
+    }
+
+    /// The memory of both parsers for open elements. Their lists do not shrink.
+    pub(super) fn held(&self) -> usize {
+        self.log.0.lock().open.peak()
     }
 
     pub(super) fn has_ended(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The second parser of a document. It makes the same calls as the first one, applies the edits that JavaScript has
 //! noted for each call, and writes the output.
 
+use super::memory::{ENTRY, Tally};
 use super::record::Counter;
 use super::rewrite::{Handler, Plan};
 use crate::js::engine::clock::Clock;
@@ -40,6 +41,8 @@ struct State {
     /// In the order of the calls.
     edits: VecDeque<Edit>,
     output: Vec<u8>,
+    /// The edits that the parser keeps until the end tag of their element.
+    kept: Arc<Tally>,
 }
 
 #[derive(Clone)]
@@ -90,7 +93,13 @@ macro_rules! common {
 
 impl Handler for Shared {
     fn element(&self, _: usize, element: &mut Element<'_, '_>) -> HandlerResult {
+        let mut size = 0;
         self.apply(|action, text, detail| {
+            size += match action {
+                Action::Append | Action::After | Action::Set => ENTRY + text.len(),
+                Action::Replace | Action::Remove | Action::RemoveAndKeepContent => ENTRY,
+                _ => 0,
+            };
             match action {
                 Action::Prepend => element.prepend(text, kind(detail)),
                 Action::Append => element.append(text, kind(detail)),
@@ -105,7 +114,9 @@ impl Handler for Shared {
         })?;
         if let Some(handlers) = element.end_tag_handlers() {
             let state = self.clone();
+            let held = self.0.lock().kept.hold(size);
             handlers.push(Box::new(move |tag: &mut EndTag<'_>| -> HandlerResult {
+                drop(held);
                 state.apply(|action, text, detail| {
                     match action {
                         Action::Set => tag.set_name(text),
@@ -167,6 +178,7 @@ impl Replayer {
             counter: Counter::new(clock),
             edits: VecDeque::new(),
             output: Vec::new(),
+            kept: Arc::default(),
         })));
         Self {
             parser: Some(HtmlRewriter::new(plan.settings(&state), state.clone())),
@@ -201,6 +213,11 @@ impl Replayer {
         let mut state = self.state.0.lock();
         state.edits.shrink_to(64);
         Ok(std::mem::take(&mut state.output))
+    }
+
+    /// The memory for input that is not parsed yet, and for edits that wait for an end tag.
+    pub(super) fn held(&self) -> usize {
+        self.input.capacity() + self.state.0.lock().kept.now()
     }
 
     pub(super) fn calls(&self) -> u64 {

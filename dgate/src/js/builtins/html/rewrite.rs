@@ -1,7 +1,9 @@
 //! The native state of one rewritten document: its two parsers, and the memory that they hold.
 
+use super::memory::{ELEMENT, Incomplete, PARSER};
 use super::record::Recorder;
 use super::replay::Replayer;
+use super::selector;
 use crate::js::engine::raw::{self, Charge};
 use crate::js::engine::text::{JsonText, Text};
 use crate::js::engine::vm::vm;
@@ -15,12 +17,6 @@ use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, TypedArray, Value};
 use serde::Deserialize;
 use std::borrow::Cow;
-
-/// Maximum memory of one parser for an incomplete token and for the open elements.
-const PARSER: usize = 4 * 1024 * 1024;
-
-/// Maximum length of a selector, and its number of parentheses. Selectors are parsed and compiled recursively.
-const SELECTOR: (usize, usize) = (1024, 32);
 
 /// Maximum length of all selectors of a rewriter. The time to compile them grows with its square.
 const SELECTORS: usize = 32 * 1024;
@@ -57,6 +53,10 @@ pub(super) trait Handler: Clone + Send + 'static {
 pub(super) struct Plan {
     rules: Vec<(Option<Selector>, Rule)>,
     encoding: AsciiCompatibleEncoding,
+    /// The selector `*`. `None` without selectors, because the parsers then do not keep open elements.
+    pub(super) any: Option<Selector>,
+    /// The memory of both parsers for an open element. It has a note for each part of a selector that has matched.
+    pub(super) element: usize,
 }
 
 impl Plan {
@@ -96,19 +96,8 @@ impl Plan {
     }
 }
 
-fn selector(ctx: &Ctx<'_>, text: &str) -> Result<Selector> {
-    let parsed = if text.len() > SELECTOR.0 || text.matches('(').count() > SELECTOR.1 {
-        Err("it has more than 1024 bytes or 32 parentheses".to_owned())
-    } else {
-        text.parse::<Selector>().map_err(|error| error.to_string())
-    };
-    parsed.map_err(|why| {
-        Exception::throw_type(ctx, &format!("invalid selector \"{text:.80}\": {why}"))
-    })
-}
-
 fn check(ctx: Ctx<'_>, Text(text): Text) -> Result<()> {
-    selector(&ctx, &text).map(drop)
+    selector::parse(&ctx, &text).map(drop)
 }
 
 fn start(
@@ -138,15 +127,22 @@ fn start(
     let mut plan = Plan {
         rules: Vec::new(),
         encoding,
+        any: None,
+        element: ELEMENT + rules.len() / 4,
     };
     for rule in rules {
-        let parsed = rule.selector.as_deref().map(|text| selector(&ctx, text));
+        let text = rule.selector.as_deref();
+        plan.element += 16 * text.map_or(0, selector::combinators);
+        let parsed = text.map(|text| selector::parse(&ctx, text));
         plan.rules.push((parsed.transpose()?, rule));
+    }
+    if plan.rules.iter().any(|(selector, _)| selector.is_some()) {
+        plan.any = Some(selector::parse(&ctx, "*")?);
     }
     let parsers = Some(Box::new(Parsers {
         recorder: Recorder::new(&plan, vm.clock.clone()),
         replayer: Replayer::new(&plan, vm.clock.clone()),
-        usage: Usage::default(),
+        incomplete: Incomplete::default(),
         _fixed: fixed,
         variable: None,
     }));
@@ -164,47 +160,22 @@ fn failed(ctx: &Ctx<'_>, error: &RewritingError) -> rquickjs::Error {
     }
 }
 
-/// An estimate of the memory of one parser, because `lol_html` does not report it.
-#[derive(Default)]
-struct Usage {
-    /// The size of the incomplete token, with the table of its attributes.
-    token: usize,
-    /// The largest `token` so far. The buffers of a parser do not shrink.
-    largest: usize,
-    /// Start tags minus end tags.
-    open: usize,
-}
-
-impl Usage {
-    /// `passed` tells whether the parser has completed a token in this input.
-    fn add(&mut self, input: &[u8], passed: bool) {
-        if passed {
-            self.token = input.len();
-        } else {
-            let separates = |byte: &&u8| byte.is_ascii_whitespace() || b"/\"'".contains(byte);
-            self.token += input.len() + 64 * input.iter().filter(separates).count();
-        }
-        self.largest = self.largest.max(self.token);
-        for at in memchr::memchr_iter(b'<', input) {
-            match input.get(at + 1) {
-                Some(b'/') => self.open = self.open.saturating_sub(1),
-                Some(byte) if byte.is_ascii_alphabetic() => self.open += 1,
-                _ => {}
-            }
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        self.largest + self.open.saturating_mul(128).min(PARSER)
-    }
-}
-
 struct Parsers {
     recorder: Recorder,
     replayer: Replayer,
-    usage: Usage,
+    incomplete: Incomplete,
     _fixed: Charge,
     variable: Option<Charge>,
+}
+
+impl Parsers {
+    /// Counts the memory that the parsers hold now towards the limit of the module.
+    fn charge(&mut self, ctx: &Ctx<'_>) -> Result<()> {
+        let size = 2 * self.incomplete.bytes() + self.recorder.held() + self.replayer.held();
+        self.variable = None;
+        self.variable = Some(vm(ctx)?.charge(ctx, size)?);
+        Ok(())
+    }
 }
 
 /// One document. Modules cannot access this object.
@@ -233,13 +204,9 @@ impl Rewrite {
         let recorded = parsers.recorder.write(input.as_deref());
         let (calls, passed) = recorded.map_err(|error| failed(&ctx, &error))?;
         let input = input.unwrap_or_default();
-        parsers.usage.add(&input, passed);
-        if parsers.usage.largest > 3 * PARSER {
-            return Err(Exception::throw_range(&ctx, TOO_LARGE));
-        }
-        parsers.variable = None;
-        parsers.variable = Some(vm(&ctx)?.charge(&ctx, 2 * parsers.usage.bytes() + input.len())?);
+        parsers.incomplete.add(&input, passed);
         parsers.replayer.add(&input);
+        parsers.charge(&ctx)?;
         self.parsers = Some(parsers);
         Ok(calls)
     }
@@ -253,7 +220,7 @@ impl Rewrite {
     ) -> Result<TypedArray<'js, u8>> {
         let mut parsers = self.take(&ctx)?;
         // The parsed edits, their copies in the parser, and the output.
-        let _edits = vm(&ctx)?.charge(&ctx, 3 * edits.0.len())?;
+        let passing = vm(&ctx)?.charge(&ctx, 3 * edits.0.len())?;
         let edits = serde_json::from_str(&edits.0).map_err(|error| invalid(&ctx, &error))?;
         let until = until.map(|position| position as usize);
         let ends = until.is_none() && parsers.recorder.has_ended();
@@ -263,6 +230,8 @@ impl Rewrite {
         if until.is_none() && parsers.replayer.calls() != parsers.recorder.calls() {
             return Err(invalid(&ctx, &"the edits do not match the document"));
         }
+        drop(passing);
+        parsers.charge(&ctx)?;
         self.parsers = Some(parsers);
         raw::bytes_array(&ctx, &output)
     }

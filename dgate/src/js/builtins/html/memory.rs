@@ -1,0 +1,76 @@
+//! Estimates of the memory that the parsers of a document hold, because `lol_html` does not report it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// Maximum memory of one parser for an incomplete token and for the open elements. `lol_html` enforces it.
+pub(super) const PARSER: usize = 4 * 1024 * 1024;
+
+/// The memory of both parsers for an open element, without its name.
+pub(super) const ELEMENT: usize = 400;
+
+/// The memory for one rule or one edit of an open element, without the content.
+pub(super) const ENTRY: usize = 128;
+
+/// The memory for one attribute of an incomplete tag.
+const ATTRIBUTE: usize = 64;
+
+/// Counts the bytes that are held until an end tag.
+#[derive(Default)]
+pub(super) struct Tally {
+    now: AtomicUsize,
+    peak: AtomicUsize,
+}
+
+impl Tally {
+    /// Adds bytes. The result belongs into a handler for the end tag, which the parser drops with the element.
+    pub(super) fn hold(self: &Arc<Self>, size: usize) -> Held {
+        let before = self.now.fetch_add(size, Relaxed);
+        self.peak.fetch_max(before + size, Relaxed);
+        Held(self.clone(), size)
+    }
+
+    pub(super) fn now(&self) -> usize {
+        self.now.load(Relaxed)
+    }
+
+    pub(super) fn peak(&self) -> usize {
+        self.peak.load(Relaxed)
+    }
+}
+
+pub(super) struct Held(Arc<Tally>, usize);
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.now.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// The memory of one parser for a token that continues in the next input.
+#[derive(Default)]
+pub(super) struct Incomplete {
+    length: usize,
+    /// The largest `length` so far. The buffer of a parser does not shrink.
+    largest: usize,
+    /// The most attributes that the token can have. A comment or a quoted value has none, so this is not a limit.
+    attributes: usize,
+}
+
+impl Incomplete {
+    /// `passed` tells whether the parser has completed a token in this input.
+    pub(super) fn add(&mut self, input: &[u8], passed: bool) {
+        if passed {
+            (self.length, self.attributes) = (0, 0);
+        } else {
+            let separates = |byte: &&u8| byte.is_ascii_whitespace() || b"/\"'".contains(byte);
+            self.attributes += input.iter().filter(separates).count();
+        }
+        self.length += input.len();
+        self.largest = self.largest.max(self.length);
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        (self.largest + self.attributes * ATTRIBUTE).min(PARSER)
+    }
+}
