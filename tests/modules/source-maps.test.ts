@@ -30,6 +30,11 @@ test("an invalid map has no effect", async () => {
   }
 });
 
+test("a map with very many files has no effect", async () => {
+  const sources = Array(50_001).fill("a");
+  expect(await stack({ version: 3, sources, mappings: ";EAAA" })).toContain("app.js:2:");
+});
+
 test("the name of a file cannot add lines to a stack", async () => {
   const text = await stack({ version: 3, sources: [`${"x".repeat(9000)}\n    at forged.ts`], mappings: ";EAAA" });
   expect(text.split("\n").length).toBe(2);

@@ -1,7 +1,7 @@
 // Tests how the commands bundle modules with the real esbuild.
 
 import assert from "node:assert/strict";
-import { chmodSync, readFileSync } from "node:fs";
+import { chmodSync, cpSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pack, project, responds } from "./project.js";
@@ -269,7 +269,7 @@ test("dev follows each input, also a linked package and a file that is created l
   await dev.says("/hello", "one");
   app.write({ "packages/shared/new/later.js": 'export const greet = "two";' });
   await dev.says("/hello", "two");
-  assert.doesNotMatch(dev.log.join("\n"), /left out/);
+  assert.doesNotMatch(dev.log.join("\n"), /myGreeting\.ts: left out/);
 });
 
 test("dev bundles the modules of a configuration", async (t) => {
@@ -278,4 +278,133 @@ test("dev bundles the modules of a configuration", async (t) => {
   await dev.says("/", "hi ann");
   app.write({ "lib/greet.ts": 'export const greet = () => "new";' });
   await dev.says("/", "new");
+});
+
+test("a missing Node module of one package does not change the field browser of another", (t) => {
+  const files = {
+    "hello.ts": responds('import a from "a"; import b from "b";', "[a, typeof b]"),
+    ...pack("a", { "index.js": 'module.exports = require("fs").open ? "node" : "web";' }, { browser: { fs: false } }),
+    ...pack("b", { "index.js": 'module.exports = () => require("fs");' }),
+  };
+  const [one, other] = [project(t, files), project(t, files)];
+  assert.equal(one.run("hello.ts"), "web,function");
+  assert.equal(one.dgate("module", "build", "hello.ts").stdout, other.dgate("module", "build", "hello.ts").stdout);
+});
+
+test("the files of a front end stop neither dev nor the tests", async (t) => {
+  const app = project(t, {
+    "hello.ts": responds('import { word } from "./shared";', "word"),
+    "shared.mjs": 'export const word = "hi";',
+    "good.tsx": responds("", '"good"'),
+    "hello.jsx": "export default 1;",
+    "widget.jsx": 'import React from "react"; export default () => <a />;',
+    "main.tsx": 'document.getElementById("root");',
+    "box.tsx": "export const Box = () => <p />;",
+    "server.mjs": 'import "node:fs";',
+    "widget.test.tsx": 'import { test } from "vitest";',
+    "own.test.tsx": 'import { test } from "dgate/test"; test("own", () => {});',
+    "hello.spec.ts": 'import "dgate/test";',
+  });
+  const dev = await app.dev();
+  await dev.says("/hello", "hi");
+  await dev.says("/good", "good");
+  await dev.logs(/^hello\.jsx: left out: .*same name/);
+  await dev.logs(/^widget\.jsx: left out: .*`react`/);
+  await dev.logs(/^main\.tsx: left out: .*document/);
+  await dev.logs(/^box\.tsx: left out: it exports no hook/);
+  await dev.logs(/^server\.mjs: left out: .*node:fs/);
+  const { status, text } = app.dgate("module", "test");
+  assert.match(text, /\n1 passed\n/);
+  assert.equal(status, 0);
+});
+
+test("dev names the files that it does not serve", async (t) => {
+  const app = project(t, {
+    ...GREETS,
+    "user.config.ts": GREETS["hello.ts"],
+    "app.ts": responds('import { x } from "./page";', "x"),
+    "page.tsx": responds("export const x = 1;", '"page"'),
+  });
+  const dev = await app.dev();
+  await dev.says("/app", "1");
+  await dev.logs(/^user\.config\.ts: left out: /);
+  await dev.logs(/^page\.tsx: left out: .*bundle of `app`/);
+});
+
+test("module build refuses unavailable imports", (t) => {
+  const app = project(t, GREETS);
+  for (const [imports, pattern] of [
+    ['import x from "node:fs";', /^a\.ts:1:15: `node:fs` does not exist/],
+    ['import { x } from "dgate/state";', /^a\.ts:1:10: .*export `x`/],
+    ['import "./lib/greet";\nimport { x } from "dgate/state";', /^a\.ts:2:\d+: .*export `x`/],
+  ]) {
+    app.write({ "a.ts": responds(imports, "x") });
+    assertInvalid(app.dgate("module", "build", "a.ts"), pattern);
+  }
+  app.write({ "a.ts": responds('import { x } from "./stored";', "x") });
+  assert.equal(app.dgate("module", "build", "a.ts").status, 0);
+});
+
+test("module build keeps the positions of a module without imports", (t) => {
+  const app = project(t, { "hello.ts": `#!/usr/bin/env node\n${responds(THROWS, 'greet("ann")')}` }, []);
+  const stack = (file) => app.dgate("module", "run", file).text.match(/hello\.ts:\d+:\d+\)/g);
+  app.dgate("module", "build", "hello.ts", "--out", "dist/out.js");
+  assert.match(stack("hello.ts")[0], /^hello\.ts:5:/);
+  assert.deepEqual(stack("dist/out.js"), stack("hello.ts"));
+});
+
+test("a large source map does not use the time of a request", (t) => {
+  const map = btoa(JSON.stringify({ version: 3, sources: ["a.ts"], mappings: `;;AAAA${",CAAA".repeat(1_000_000)}` }));
+  const source = `${responds("", 'new Error("x").stack')}//# sourceMappingURL=data:application/json;base64,${map}`;
+  assert.match(project(t, { "hello.js": source }).run("hello.js"), /\(a\.ts:1:1\)/);
+});
+
+test("a syntax error in a large source has its position", (t) => {
+  const half = "if (a) a([1]);\n".repeat(75_000);
+  const app = project(t, { "hello.js": `${half}let b = ;\n${half}` });
+  assertInvalid(app.dgate("check", "hello.js"), /^hello\.js:75001:9: expression expected/);
+});
+
+test("a load error names its module, also if another one bundles the same file", (t) => {
+  const app = project(t, {
+    "aa.ts": 'export { x, fail } from "./lib/x";',
+    "zz.ts": 'import "./aa"; import { fail } from "./lib/x";\nfail();',
+    "lib/x.ts": 'export const x = 1;\nexport function fail() { throw new Error("no"); }',
+  });
+  assertInvalid(app.dgate("check", "zz.ts"), /^zz\.ts: lib\/x\.ts:2:\d+: Error: no/);
+});
+
+test("an entry can start with #!", (t) => {
+  const imports = '#!/usr/bin/env node\nimport "./lib/greet";\nimport { x } from "dgate/state";';
+  const app = project(t, { ...GREETS, "hello.ts": responds(imports, "x") });
+  assertInvalid(app.dgate("check", "hello.ts"), /^hello\.ts:3:\d+: .*export `x`/);
+});
+
+test("CommonJS code can require other modules", (t) => {
+  const app = project(t, {
+    "hello.ts": responds(
+      'import { count } from "./state"; import { more } from "./lib/more.cjs";',
+      "[count(), more()]",
+    ),
+    "state.ts": "let n = 0;\nexport const count = () => ++n;",
+    "lib/more.cjs": `try { require("./gone"); } catch {} try { require("dgate-gone"); } catch {}
+      require("dgate/state"); exports.more = require("../state").count;`,
+  });
+  assert.equal(app.run("hello.ts"), "1,2");
+});
+
+test("env of hono/adapter is the env of the module", (t) => {
+  const source = `import { Hono } from "hono";
+    import { env } from "hono/adapter";
+    export default new Hono().get("/", (c) => c.text(env(c).NAME));`;
+  const app = project(t, { "hello.ts": source }, [".bin", "hono"]);
+  assert.match(app.dgate("module", "run", "hello.ts", "--env", "NAME=ann").stdout, /\n\nann$/);
+});
+
+test("dev serves the example hono-app", async (t) => {
+  const app = project(t, {}, [".bin", "hono"]);
+  const filter = (path) => !path.endsWith("node_modules");
+  cpSync(join(import.meta.dirname, "../../plugins/js/hono-app"), app.root, { recursive: true, filter });
+  app.env.API_TOKEN = "token";
+  await (await app.dev()).says("/notes", "[]");
 });

@@ -1,4 +1,4 @@
-//! Reads the source map that a bundler writes into the last line of its output (ECMA-426).
+//! Reads and writes the source map that a bundler writes into the last line of its output (ECMA-426).
 //!
 //! A map is part of a module's source, so it may be anything. An invalid map counts as no map, and time and memory are
 //! linear in its size.
@@ -13,6 +13,15 @@ pub(crate) const COMMENT: &str = "//# sourceMappingURL=data:";
 /// Maximum length of a file name in bytes. A longer one loses its start.
 const MAX_NAME: usize = 300;
 
+/// Maximum number of files. A map with more is invalid.
+const MAX_FILES: usize = 50_000;
+
+/// The number of entries that a lookup decodes.
+const BLOCK: usize = 32;
+
+/// The digits of base 64.
+const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
 /// Maps positions in a bundle to the files that it was made from.
 #[derive(Debug)]
 pub(crate) struct InlineMap {
@@ -20,8 +29,11 @@ pub(crate) struct InlineMap {
     files: Vec<Box<str>>,
     /// Indexes of `files`, in the order of the names.
     sorted: Vec<usize>,
-    /// In the order of the bundle.
-    entries: Vec<Entry>,
+    /// For each [`BLOCK`] entries, the position of the first one in the bundle, and its offset in `data`.
+    blocks: Vec<((u32, u32), usize)>,
+    /// The entries in the order of the bundle, about six bytes each. A number is the difference from the previous entry
+    /// of its block.
+    data: Box<[u8]>,
 }
 
 /// Lines and columns start at 0.
@@ -45,30 +57,74 @@ impl InlineMap {
         let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
         let json = STANDARD_NO_PAD.decode(encoded.trim_end_matches('='));
         let fields: Fields = serde_json::from_slice(&json.ok()?).ok()?;
-        let entries = entries(&fields.mappings, fields.sources.len())?;
+        let count = Some(fields.sources.len()).filter(|count| *count <= MAX_FILES)?;
+        let entries = entries(&fields.mappings, count)?;
         let names = fields.sources.into_iter().map(Option::unwrap_or_default);
         let files: Vec<_> = names.map(|name| file_name(&name)).collect();
         let mut sorted: Vec<_> = (0..files.len()).collect();
         sorted.sort_unstable_by_key(|at| &files[*at]);
-        (!entries.is_empty()).then_some(Self {
+        let (mut blocks, mut data, mut last) = (Vec::new(), Vec::new(), [0; 5]);
+        for (at, entry) in entries.iter().enumerate() {
+            if at.is_multiple_of(BLOCK) {
+                blocks.push((entry.generated, data.len()));
+                last = [0; 5];
+            }
+            let (from, to) = (entry.generated, entry.original);
+            put_differences(
+                &mut data,
+                &mut last,
+                [from.0, from.1, entry.file, to.0, to.1],
+            );
+        }
+        (!blocks.is_empty()).then_some(Self {
             files,
             sorted,
-            entries,
+            blocks,
+            data: data.into(),
+        })
+    }
+
+    /// The entries from the start of a block to the end of the bundle.
+    fn entries_from(&self, block: usize) -> impl Iterator<Item = Entry> {
+        self.blocks.iter().skip(block).flat_map(|(_, offset)| {
+            let (mut rest, mut values) = (&self.data[*offset..], [0_i64; 5]);
+            let next = move || {
+                for value in &mut values {
+                    *value += number(&mut rest)?;
+                }
+                let [line, column, file, to_line, to_column] = values.map(|value| value as u32);
+                Some(Entry {
+                    generated: (line, column),
+                    file,
+                    original: (to_line, to_column),
+                })
+            };
+            std::iter::from_fn(next).take(BLOCK)
         })
     }
 
     /// The file and the position of the code at a position of the bundle. Lines and columns start at 1.
     pub(crate) fn original(&self, line: u32, column: u32) -> Option<(&str, (u32, u32))> {
         let wanted = (line.checked_sub(1)?, column.saturating_sub(1));
-        let after = self.entries.partition_point(|e| e.generated <= wanted);
+        let after = self.blocks.partition_point(|(first, _)| *first <= wanted);
+        let mut entries = self.entries_from(after.saturating_sub(1)).peekable();
+        let before = std::iter::from_fn(|| entries.next_if(|e| e.generated <= wanted)).last();
         // A column before the first entry of its line is indentation.
-        let near = [after.wrapping_sub(1), after].map(|at| self.entries.get(at));
-        let mut near = near.into_iter().flatten();
-        let entry = near.find(|entry| entry.generated.0 == wanted.0)?;
+        let mut near = before.into_iter().chain(entries.next());
+        self.place(&near.find(|entry| entry.generated.0 == wanted.0)?)
+    }
+
+    fn place(&self, entry: &Entry) -> Option<(&str, (u32, u32))> {
         let file = self.files.get(entry.file as usize)?;
         let (line, column) = entry.original;
         let position = (line.saturating_add(1), column.saturating_add(1));
         (!file.is_empty()).then_some((&**file, position))
+    }
+
+    /// Whether the bundle has code from this position of a file. This reads the whole map.
+    pub(crate) fn has_code_at(&self, file: &str, position: (u32, u32)) -> bool {
+        let is_there = |entry| self.place(&entry) == Some((file, position));
+        self.has(file) && self.entries_from(0).any(is_there)
     }
 
     /// Whether the bundle was made from this file.
@@ -76,6 +132,29 @@ impl InlineMap {
         let compare = |at: &usize| (*self.files[*at]).cmp(file);
         !file.is_empty() && self.sorted.binary_search_by(compare).is_ok()
     }
+}
+
+/// The line with the map for code from one file. `lines` has the entries of each line of the code: the column, and the
+/// original line and column. All of them start at 0.
+#[cfg(feature = "cli")]
+pub(crate) fn comment(file: &str, lines: impl IntoIterator<Item = Vec<[u32; 3]>>) -> String {
+    let (mut mappings, mut last) = (Vec::new(), [0; 4]);
+    for entries in lines {
+        last[0] = 0;
+        for (at, [column, to_line, to_column]) in entries.into_iter().enumerate() {
+            mappings.extend((at > 0).then_some(b','));
+            put_differences(&mut mappings, &mut last, [column, 0, to_line, to_column]);
+        }
+        mappings.push(b';');
+    }
+    let json = serde_json::json!({
+        "version": 3,
+        "sources": [file.replace('%', "%25")],
+        "names": [],
+        "mappings": String::from_utf8_lossy(&mappings),
+    });
+    let encoded = base64::engine::general_purpose::STANDARD.encode(json.to_string());
+    format!("{COMMENT}application/json;base64,{encoded}\n")
 }
 
 /// A name that fits into one frame of a stack trace, and cannot be confused with the engine's `./name`.
@@ -114,8 +193,19 @@ fn entries(mappings: &str, files: usize) -> Option<Vec<Entry>> {
         }
     }
     entries.sort_by_key(|entry| entry.generated);
-    entries.shrink_to_fit();
     Some(entries)
+}
+
+/// Appends the differences of these numbers from the last ones, in the form that [`number`] reads.
+fn put_differences<const N: usize>(text: &mut Vec<u8>, last: &mut [u32; N], values: [u32; N]) {
+    for (value, before) in values.into_iter().zip(std::mem::replace(last, values)) {
+        let mut bits = (u64::from(value.abs_diff(before)) << 1) | u64::from(value < before);
+        while bits >= 32 {
+            text.push(DIGITS[((bits & 31) | 32) as usize]);
+            bits >>= 5;
+        }
+        text.push(DIGITS[bits as usize]);
+    }
 }
 
 /// Takes a number in base 64 VLQ: five bits for each digit, and the sign in the lowest bit.

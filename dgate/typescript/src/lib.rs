@@ -57,10 +57,13 @@ pub enum Language {
 /// The first line of a bundle. Such a source is JavaScript, also if its module is declared as TypeScript.
 pub const BUNDLE: &str = "// JavaScript, bundled by DGate. Edit the original files instead.";
 
-/// Whether a source starts with [`BUNDLE`].
+/// Whether a source starts with [`BUNDLE`]. A line with `#!` may come before it.
 #[must_use]
 pub fn is_bundle(source: &str) -> bool {
-    source.starts_with(BUNDLE)
+    let after_hashbang = source.strip_prefix("#!").and_then(|s| s.split_once('\n'));
+    after_hashbang
+        .map_or(source, |(_, rest)| rest)
+        .starts_with(BUNDLE)
 }
 
 /// Compiles a module to JavaScript, and returns its imports and exports.
@@ -83,15 +86,22 @@ pub fn transpile(
         false => language,
     };
     let need = nesting::measure(source).map_err(|fault| vec![fault.place(&lines)])?;
-    let is_valid = |parts: &&nesting::Parts| {
-        let parsed = on_stack(parts.stack, || {
-            parse::are_statements(source, &parts.ends, language)
+    let invalid = need.parts.as_ref().and_then(|parts| {
+        let found = on_stack(parts.stack, || {
+            parse::first_invalid(source, &parts.ends, language)
         });
-        matches!(parsed, Ok(Some(true)))
-    };
-    let parts = need.parts.as_ref().filter(is_valid);
+        // After a panic, the invalid part is unknown.
+        found.ok().flatten().map_or(Some(None), |at| at.map(Some))
+    });
+    let parts = need.parts.as_ref().filter(|_| invalid.is_none());
     let Some(stack) = parts.map(|parts| parts.stack).or(need.stack) else {
-        return Err(vec![nesting::too_large().place(&lines)]);
+        let faults = need.parts.as_ref().zip(invalid.flatten());
+        let faults = faults.and_then(|(parts, at)| {
+            let work = || parse::faults_of_part(source, &parts.ends, at, language);
+            on_stack(parts.stack.saturating_mul(2), work).ok()??
+        });
+        let faults = faults.unwrap_or_else(|| vec![nesting::too_large()]);
+        return Err(diagnostic::place_all(faults, &lines));
     };
     let whole_file = |message: String| vec![Fault::at(0, message).place(&lines)];
     let panicked = || {

@@ -450,8 +450,10 @@ mod tests {
         let valid = |source: &str| {
             let parts = measure(source).unwrap().parts.unwrap();
             assert!((parts.stack as u64) < MAX_STACK / 4);
-            let check =
-                || crate::parse::are_statements(source, &parts.ends, crate::Language::JavaScript);
+            let check = || {
+                crate::parse::first_invalid(source, &parts.ends, crate::Language::JavaScript)
+                    .is_none()
+            };
             crate::on_stack(parts.stack, check).unwrap().unwrap()
         };
         assert!(valid(&"if (a) f([1]); else g({});\n".repeat(20_000)));

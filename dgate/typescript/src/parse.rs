@@ -32,18 +32,38 @@ pub(crate) fn fault(node: &impl Spanned, message: impl Into<String>) -> Fault {
     }
 }
 
-/// Whether the parts of a source that end at these offsets consist of whole statements. The parser of the whole source
-/// then goes no deeper than that of one part.
-pub(crate) fn are_statements(source: &str, ends: &[usize], language: Language) -> bool {
+/// The first part of a source that does not consist of whole statements. The parts end at these offsets. If there is
+/// none, the parser of the whole source goes no deeper than that of one part.
+pub(crate) fn first_invalid(source: &str, ends: &[usize], language: Language) -> Option<usize> {
     let mut start = 0;
-    ends.iter().all(|&end| {
+    ends.iter().position(|&end| {
         let part = &source[std::mem::replace(&mut start, end)..end];
-        attempt(part, syntax(language, false)).is_ok_and(|module| {
+        !attempt(part, syntax(language, false)).is_ok_and(|module| {
             // The `;` at the end of a part could be in a comment.
             let last = module.body.last().map(|item| range(item).1 as usize);
             end == source.len() || last == Some(part.len())
         })
     })
+}
+
+/// The syntax errors in one part, if it has any. It is parsed together with the next part, so that a division in the
+/// middle of a statement causes none.
+pub(crate) fn faults_of_part(
+    source: &str,
+    ends: &[usize],
+    at: usize,
+    language: Language,
+) -> Option<Vec<Fault>> {
+    let start = at.checked_sub(1).map_or(0, |before| ends[before]);
+    let next = ends.get(at + 1).copied();
+    let both = &source[start..next.unwrap_or(source.len())];
+    let mut faults = attempt(both, syntax(language, false)).err()?;
+    for fault in &mut faults {
+        fault.start += start as u32;
+        fault.end += start as u32;
+    }
+    faults.retain(|fault| next.is_none() || (fault.start as usize) < ends[at]);
+    (!faults.is_empty()).then_some(faults)
 }
 
 /// Parses a module, or returns all its errors. With `guess`, an error may name the language that the source is in.

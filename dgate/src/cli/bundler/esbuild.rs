@@ -6,8 +6,9 @@
 use super::Entry;
 use super::graph::Graph;
 use super::imports::{extension, is_node};
+use crate::input::source_map::comment;
+use crate::js::InFile;
 use crate::resource::Language;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -49,6 +50,9 @@ const OPTIONS: &[&str] = &[
 /// Without a tsconfig.json, TypeScript has the same meaning as in a module that is not bundled.
 const TSCONFIG: &str =
     r#"{"compilerOptions":{"experimentalDecorators":true,"useDefineForClassFields":true}}"#;
+
+/// The folder in the temporary one with the replacements of missing modules.
+const MISSING: &str = "missing";
 
 /// The esbuild of the nearest project, or else that of the `PATH`.
 pub(super) fn find(root: &Path) -> Option<PathBuf> {
@@ -147,14 +151,29 @@ impl Esbuild {
         })
     }
 
-    /// Replaces an import with a module that throws this error.
-    pub(super) fn replace(&mut self, import: &str, error: &str) {
+    /// Adds a module that throws this error. esbuild looks for it last, in `NODE_PATH`. An alias or an external would
+    /// also override the field `browser` and the dependencies of other packages.
+    pub(super) fn replace(&self, import: &str, error: &str) -> Result<(), Vec<Message>> {
+        if import.split('/').any(|part| part == "..") {
+            return Ok(());
+        }
         let error = serde_json::Value::from(error);
-        // `module.exports` allows imports of any name. The comment takes the path that esbuild appends for `fs/x`.
-        let code = format!("module.exports = {{}}; throw new Error({error}); //");
-        let code = utf8_percent_encode(&code, NON_ALPHANUMERIC);
-        let alias = format!("--alias:{import}=data:text/javascript,{code}");
-        self.arguments.push(alias);
+        // The map hides the frame and the temporary path.
+        let map = comment("data:,", [vec![[0; 3]]]);
+        // `module.exports` allows imports of any name.
+        let code = format!("module.exports = {{}}; throw new Error({error});\n{map}");
+        let folder = self.scratch.join(MISSING).join(import);
+        let written = std::fs::create_dir_all(&folder)
+            .and_then(|()| std::fs::write(folder.join("package.json"), "{}"))
+            .and_then(|()| std::fs::write(folder.join("index.js"), code));
+        written.map_err(|error| self.failed(error))
+    }
+
+    /// The path of the temporary folder, as esbuild writes it, if this input is in it.
+    pub(super) fn temporary<'a>(&self, input: &'a str) -> Option<&'a str> {
+        let name = self.scratch.file_name()?.to_str()?;
+        let input = input.trim_start_matches("(disabled):");
+        input.get(..input.find(name)? + name.len())
     }
 
     /// The inputs of the bundle.
@@ -169,9 +188,17 @@ impl Esbuild {
     }
 
     /// The bundle with its source map.
-    pub(super) fn code(&self) -> Result<String, Vec<Message>> {
+    pub(super) fn code(&self, graph: &Graph) -> Result<String, Vec<Message>> {
         self.run(&["--sourcemap=inline", "--sources-content=false"])?;
-        std::fs::read_to_string(self.scratch.join("stdout")).map_err(|error| self.failed(error))
+        let code = std::fs::read_to_string(self.scratch.join("stdout"));
+        let code = code.map_err(|error| self.failed(error))?;
+        // Comments and names of functions have the paths of the inputs, and each run must give the same bundle.
+        Ok(
+            match graph.inputs().find_map(|input| self.temporary(input)) {
+                Some(path) => code.replace(path, "dgate"),
+                None => code,
+            },
+        )
     }
 
     fn run(&self, more: &[&str]) -> Result<(), Vec<Message>> {
@@ -210,7 +237,7 @@ impl Esbuild {
             .args(more)
             .current_dir(&self.root)
             // The result must depend on the project only.
-            .env_remove("NODE_PATH")
+            .env("NODE_PATH", self.scratch.join(MISSING))
             .stdin(stdin)
             .stdout(File::create(self.scratch.join("stdout"))?)
             .stderr(File::create(self.scratch.join("stderr"))?)
@@ -255,7 +282,7 @@ impl Drop for Esbuild {
 /// Whether esbuild reads the entry's source from its file. It cannot for a pipe or UTF-16, and would look for the imports
 /// of a link in another folder.
 fn is_plain_file(entry: &Entry<'_>) -> bool {
-    let is_source = ["ts", "tsx", "mts", "js", "jsx", "mjs"].contains(&extension(entry.file));
+    let is_source = InFile::ENTRIES.contains(&extension(entry.file));
     let is_file = entry.file.symlink_metadata().is_ok_and(|m| m.is_file());
     let is_utf8 = || std::fs::read_to_string(entry.file).is_ok_and(|text| !text.contains('\0'));
     let is_same = || crate::config::text::read(entry.file).is_ok_and(|text| text == entry.source);

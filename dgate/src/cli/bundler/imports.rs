@@ -3,14 +3,14 @@
 
 use super::{Entry, IsModule, problem};
 use crate::config::Problem;
-use crate::js::{beside, unnameable};
+use crate::js::{InFile, beside, unnameable};
 use crate::resource::Language;
 use dgate_typescript::Position;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The extensions of files that an import may omit.
-const EXTENSIONS: [&str; 9] = ["ts", "tsx", "js", "jsx", "mts", "mjs", "cts", "cjs", "json"];
+/// The extensions that an import may omit, in addition to those of entries.
+const OTHER_FILES: [&str; 3] = ["cts", "cjs", "json"];
 
 /// The modules of Node that need no prefix `node:`.
 const NODE: &str = "assert async_hooks buffer child_process cluster console constants crypto dgram \
@@ -82,7 +82,7 @@ impl Needs {
     ) -> BTreeSet<String> {
         let files = std::fs::read_dir(root).into_iter().flatten().flatten();
         let files = files.map(|file| file.path());
-        let sources = files.filter(|file| matches!(extension(file), "ts" | "js" | "mts" | "mjs"));
+        let sources = files.filter(|file| InFile::MODULES.contains(&extension(file)));
         let names = sources.filter_map(|file| Some(file.file_stem()?.to_str()?.to_owned()));
         let own = entry.file.file_stem().unwrap_or_default();
         let names = names.filter(|name| own != name.as_str() && is_module(name));
@@ -133,17 +133,17 @@ fn is_file(folder: &Path, path: &str) -> bool {
             [stem(path), &format!("{path}/index")].map(|f| format!("{f}.{extension}"));
         folder.join(file).is_file() || folder.join(index).is_file()
     };
-    folder.join(path).is_file() || EXTENSIONS.iter().any(found)
+    folder.join(path).is_file() || InFile::ENTRIES.iter().chain(&OTHER_FILES).any(found)
 }
 
 /// The module for `NAME`, `NAME.ts` and `NAME.js`.
-fn stem(name: &str) -> &str {
+pub(super) fn stem(name: &str) -> &str {
     let stem = name.strip_suffix(".ts");
     stem.or_else(|| name.strip_suffix(".js")).unwrap_or(name)
 }
 
 /// Empty if the file has none.
-pub(super) fn extension(file: &Path) -> &str {
+pub(in crate::cli) fn extension(file: &Path) -> &str {
     let extension = file.extension().and_then(|extension| extension.to_str());
     extension.unwrap_or_default()
 }

@@ -9,6 +9,7 @@ mod graph;
 mod imports;
 mod resources;
 
+pub(super) use imports::extension;
 pub(super) use resources::{add_inputs, bundle_resources, modules, relocate};
 
 use crate::config::{Diagnostic, Problem, Span};
@@ -73,7 +74,7 @@ impl<'a> Entry<'a> {
             return Err(vec![needs.without_esbuild(self)]);
         };
         let modules = needs.modules(self, &root, is_module);
-        let mut esbuild = Esbuild::new(program, root, self, &modules).map_err(failed)?;
+        let esbuild = Esbuild::new(program, root, self, &modules).map_err(failed)?;
         let placed = |found: Vec<Message>| -> Vec<Problem> {
             found.iter().map(|message| self.place(message)).collect()
         };
@@ -86,7 +87,7 @@ impl<'a> Entry<'a> {
                     return Err(placed(other));
                 }
                 // Many packages import a Node module only on a path that they do not take here.
-                replace_missing(&mut esbuild, &missing);
+                replace_missing(&esbuild, &missing).map_err(placed)?;
                 let graph = esbuild.graph().map_err(placed)?;
                 let needed: Vec<_> = needed(missing, &graph);
                 if !needed.is_empty() {
@@ -95,11 +96,14 @@ impl<'a> Entry<'a> {
                 graph
             }
         };
-        let source = with_require(&esbuild.code().map_err(placed)?, &graph);
+        let source = with_require(&esbuild.code(&graph).map_err(placed)?, &graph, &modules);
         if source.len() as u64 > MAX_SOURCE.bytes() {
             return Err(failed(too_large(source.len(), &graph)));
         }
-        let inputs = graph.inputs().map(|input| self.folder().join(input));
+        let inputs = graph
+            .inputs()
+            .filter(|input| esbuild.temporary(input).is_none());
+        let inputs = inputs.map(|input| self.folder().join(input));
         let inputs = inputs.filter(|path| path.is_file()).collect();
         Ok(Some(Bundled { source, inputs }))
     }
@@ -126,7 +130,7 @@ impl<'a> Entry<'a> {
 }
 
 /// Replaces each missing Node module with one that throws when it is loaded.
-fn replace_missing(esbuild: &mut Esbuild, missing: &[Message]) {
+fn replace_missing(esbuild: &Esbuild, missing: &[Message]) -> Result<(), Vec<Message>> {
     let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for message in missing {
         if let Some(name) = message.node_module() {
@@ -134,8 +138,9 @@ fn replace_missing(esbuild: &mut Esbuild, missing: &[Message]) {
         }
     }
     for (name, files) in users {
-        esbuild.replace(name, &unavailable(name, files));
+        esbuild.replace(name, &unavailable(name, files))?;
     }
+    Ok(())
 }
 
 /// The imports of missing Node modules that would fail in any case, because they run when the bundle is loaded.
@@ -172,9 +177,9 @@ fn too_large(size: usize, graph: &Graph) -> String {
     )
 }
 
-/// Adds the function `require` for the built-in Node modules that CommonJS code asks for. esbuild only leaves calls of
-/// it. Imports and functions are hoisted, so they can follow the code, and the source map stays valid.
-fn with_require(code: &str, graph: &Graph) -> String {
+/// Adds the function `require` for the modules and the built-in Node modules that CommonJS code asks for. esbuild only
+/// leaves calls of it. Imports and functions are hoisted, so they can follow the code, and the source map stays valid.
+fn with_require(code: &str, graph: &Graph, modules: &BTreeSet<String>) -> String {
     let (mut imports, mut cases) = (String::new(), String::new());
     for (at, path) in graph.required().into_iter().enumerate() {
         // `buffer/` selects the npm package that imitates the Node module.
@@ -182,6 +187,9 @@ fn with_require(code: &str, graph: &Graph) -> String {
         if crate::js::node_modules().any(|known| known == name) {
             imports += &format!("import __dgate_node{at} from \"node:{name}\";\n");
             cases += &format!("  if (name === {path:?}) return __dgate_node{at};\n");
+        } else if let Some(path) = module_path(path, modules) {
+            imports += &format!("import * as __dgate_module{at} from {path:?};\n");
+            cases += &format!("  if (name === {path:?}) return __dgate_module{at};\n");
         }
     }
     let (Some(end), false) = (code.rfind(COMMENT), imports.is_empty()) else {
@@ -190,6 +198,17 @@ fn with_require(code: &str, graph: &Graph) -> String {
     let (code, map) = code.split_at(end);
     let other = "  throw new Error(`cannot find module '${name}': it is not in the bundle`);";
     format!("{code}{imports}function require(name) {{\n{cases}{other}\n}}\n{map}")
+}
+
+/// The import for a required path, if it is a module. esbuild also leaves a `require` of a missing file inside `try`.
+fn module_path(path: &str, modules: &BTreeSet<String>) -> Option<String> {
+    if path.split('/').next() == Some("dgate") {
+        return Some(path.to_owned());
+    }
+    // The path is relative to the output file of the first run.
+    let (_, name) = path.rsplit_once('/').filter(|_| path.starts_with('.'))?;
+    let is_module = modules.contains(imports::stem(name));
+    is_module.then(|| format!("./{name}"))
 }
 
 fn problem(file: &Path, at: Option<(u32, u32)>, detail: String) -> Problem {
@@ -242,6 +261,11 @@ pub(super) const NOT_BUNDLED: &str = "the module cannot be bundled";
 pub(super) fn lines(problems: &[Problem]) -> Vec<String> {
     let all = crate::config::ConfigError::of(None, problems.to_vec()).to_string();
     all.lines().map(str::to_owned).collect()
+}
+
+/// Whether a source imports `dgate/test`. The text decides, because only esbuild can parse JSX.
+pub(super) fn is_test(source: &str) -> bool {
+    source.contains("\"dgate/test\"") || source.contains("'dgate/test'")
 }
 
 /// Whether `./NAME` is a module for commands that take a file: a file in its folder that has a valid name.

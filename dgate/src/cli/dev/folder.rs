@@ -1,11 +1,13 @@
 //! Treats a folder as a configuration: its `dgate.yaml`, or its modules. Each module that can respond gets a route, and
 //! the others run in front of `--upstream`.
 
-use crate::cli::bundler::{Entry, add_inputs, bundle_resources, is_beside, origin};
+use crate::cli::bundler::{
+    Entry, add_inputs, bundle_resources, extension, is_beside, is_test, lines, origin,
+};
 use crate::cli::module::{listed, problem};
-use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node};
+use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node, Problem};
 use crate::gateway::StartError;
-use crate::js::{Fault, compile_alone, read_module, unnameable};
+use crate::js::{Fault, InFile, compile_alone, read_module, siblings, unnameable};
 use crate::resource::Module;
 use dgate_core::hook::HookSet;
 use serde_json::json;
@@ -17,6 +19,19 @@ const CONFIG: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"
 
 /// The name of the service for `--upstream` and of its route.
 const UPSTREAM: &str = "upstream";
+
+/// A loaded folder.
+pub(super) struct Folder {
+    pub(super) loaded: Loaded,
+    /// A message for each source file that is not served.
+    pub(super) left_out: Vec<String>,
+}
+
+/// The modules by the names of their files.
+type Found = BTreeMap<String, (PathBuf, Module)>;
+
+/// Why files are not served.
+type LeftOut = BTreeMap<PathBuf, String>;
 
 /// The configuration file of a folder, if it has one.
 pub(super) fn config_file(dir: &Path) -> Option<PathBuf> {
@@ -36,7 +51,7 @@ pub(super) fn empty(dir: &Path) -> Loaded {
 }
 
 /// Loads a folder.
-pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartError> {
+pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     match (config_file(dir), upstream) {
         (Some(file), None) => {
             let mut loaded = config::load_file(&file, &Environment::of_process())?;
@@ -44,7 +59,8 @@ pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartEr
                 let bundled = bundle_resources(resources, &mut loaded.files, &|_, _| false);
                 bundled.map_err(|problems| ConfigError::of(None, problems))?;
             }
-            Ok(loaded)
+            let left_out = Vec::new();
+            Ok(Folder { loaded, left_out })
         }
         (Some(file), Some(url)) => {
             let detail = format!(
@@ -57,9 +73,9 @@ pub(super) fn load(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartEr
 }
 
 /// Loads the modules of a folder without a configuration.
-fn modules(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartError> {
-    let mut found = find(dir)?;
-    let inputs = bundle(&mut found)?;
+fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
+    let (mut found, mut left_out) = find(dir)?;
+    let inputs = bundle(&mut found, &mut left_out)?;
     let answering = answering(&found)?;
     let each = found.values().map(|(path, module)| (Some(path), module));
     let (list, mut files) = listed(each, |_| json!({}));
@@ -79,25 +95,14 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Loaded, StartError> {
         );
     }
     bundle["routes"] = routes.into();
-    Ok(Loaded {
+    let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
         ..empty(dir)
-    })
-}
-
-/// Returns a message for each file that cannot be a module because of its name. The other files are served.
-pub(super) fn left_out(dir: &Path, used: &Files) -> Vec<String> {
-    let mut files = sources(dir).unwrap_or_default();
-    files.retain(|file| used.values().all(|input| input != file));
-    let line = |path: &PathBuf| {
-        Some(format!(
-            "{}: left out: {}",
-            path.display(),
-            unnameable(path)?
-        ))
     };
-    files.iter().filter_map(line).collect()
+    let line = |(path, why): (PathBuf, String)| format!("{}: left out: {why}", path.display());
+    let left_out = left_out.into_iter().map(line).collect();
+    Ok(Folder { loaded, left_out })
 }
 
 /// All TypeScript and JavaScript files except tests and type declarations.
@@ -105,52 +110,65 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        let file = path.file_name().unwrap_or_default().to_string_lossy();
-        let mut ends = [".ts", ".js", ".tsx", ".jsx"].into_iter();
-        let name = ends.find_map(|end| file.strip_suffix(end));
-        let other =
-            |name: &str| name.ends_with(".test") || name.ends_with(".d") || name.starts_with('.');
-        if name.is_none_or(other) || !path.is_file() {
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        let other = name.ends_with(".test") || name.ends_with(".d") || name.starts_with('.');
+        if other || !InFile::ENTRIES.contains(&extension(&path)) || !path.is_file() {
             continue;
         }
         // The form that people use.
         files.push(path.strip_prefix("./").map(Path::to_owned).unwrap_or(path));
     }
-    files.sort();
+    // The first file with a name gets it.
+    files.sort_by_key(|path| (is_optional(path), path.clone()));
     Ok(files)
 }
 
-type Found = BTreeMap<String, (PathBuf, Module)>;
+/// Whether an error only leaves the file out. Files such as `main.jsx` often belong to a front end or to a tool.
+fn is_optional(path: &Path) -> bool {
+    !matches!(extension(path), "ts" | "js")
+}
 
-/// The modules by the names of their files.
-fn find(dir: &Path) -> Result<Found, StartError> {
-    let mut found = Found::new();
+fn find(dir: &Path) -> Result<(Found, LeftOut), StartError> {
+    let (mut found, mut left_out) = (Found::new(), LeftOut::new());
     let mut problems = Vec::new();
     let files = sources(dir).map_err(StartError::io(dir.display().to_string()))?;
     for path in files {
-        if unnameable(&path).is_some() {
+        if let Some(why) = unnameable(&path) {
+            left_out.insert(path, why);
             continue;
         }
         let module = match read_module(&path) {
             Ok(module) => module,
             // Editors replace files when they save, so the file will be there again at the next attempt.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            Err(error) if is_optional(&path) => {
+                left_out.insert(path, error.to_string());
+                continue;
+            }
             Err(error) => return Err(StartError::io(path.display().to_string())(error)),
         };
+        if module.name.ends_with(".spec") && is_test(&module.source) {
+            continue;
+        }
         // The settings of a tool, such as vitest.config.ts, import that tool.
         if module.name.ends_with(".config") && Entry::of(&path, &module).needs_bundle(&|_| true) {
+            let why = "it looks like the settings of a tool: remove `.config` from its name if it is a module";
+            left_out.insert(path, why.to_owned());
             continue;
         }
         if let Some((first, _)) = found.get(&module.name) {
             let first = first.file_name().unwrap_or_default().to_string_lossy();
             let detail = format!("{first} is a module with the same name: rename one of them");
-            problems.push(problem(Some(path), None, detail));
+            match is_optional(&path) {
+                true => drop(left_out.insert(path, detail)),
+                false => problems.push(problem(Some(path), None, detail)),
+            }
             continue;
         }
         found.insert(module.name.clone(), (path, module));
     }
     match problems.is_empty() {
-        true => Ok(found),
+        true => Ok((found, left_out)),
         false => Err(ConfigError::of(None, problems).into()),
     }
 }
@@ -160,36 +178,127 @@ pub(super) fn has_bundle(dir: &Path) -> bool {
     let needs = |(path, module): &(PathBuf, Module)| {
         Entry::of(path, module).needs_bundle(&|name| is_beside(dir, name))
     };
-    find(dir).is_ok_and(|found| found.values().any(needs))
+    find(dir).is_ok_and(|(found, _)| found.values().any(needs))
 }
 
-/// Bundles the modules that need it, and returns the inputs. A file that is an input is no module of its own.
-fn bundle(found: &mut Found) -> Result<Vec<PathBuf>, ConfigError> {
+/// Bundles the modules that need it, and removes the files that cannot be served. Returns further files to watch.
+fn bundle(found: &mut Found, left_out: &mut LeftOut) -> Result<Vec<PathBuf>, ConfigError> {
     let names: BTreeSet<_> = found.keys().cloned().collect();
-    let (mut inputs, mut problems) = (BTreeSet::new(), Vec::new());
-    for (path, module) in found.values_mut() {
+    let (mut inputs, mut failed) = (BTreeMap::new(), BTreeMap::new());
+    for (name, (path, module)) in &mut *found {
         let folder = path.parent().unwrap_or(Path::new(""));
         let is_module = |name: &str| names.contains(name) && is_beside(folder, name);
         match Entry::of(path, module).bundle(&is_module) {
             Ok(None) => {}
             Ok(Some(bundled)) => {
                 module.source = bundled.source;
-                inputs.extend(bundled.inputs);
+                inputs.extend(
+                    bundled
+                        .inputs
+                        .into_iter()
+                        .map(|input| (input, name.clone())),
+                );
             }
-            Err(errors) => {
-                let new: Vec<_> = errors
-                    .into_iter()
-                    .filter(|p| !problems.contains(p))
-                    .collect();
-                problems.extend(new);
-            }
+            Err(problems) => drop(failed.insert(name.clone(), problems)),
         }
     }
-    if !problems.is_empty() {
-        return Err(ConfigError::of(None, problems));
+    left_out.retain(|path, _| unnameable(path).is_none() || !inputs.contains_key(path));
+    found.retain(|_, (path, _)| {
+        let Some(user) = inputs.get(path) else {
+            return true;
+        };
+        let why = format!("it is part of the bundle of `{user}`, so its own hooks do not run");
+        left_out.insert(path.clone(), why);
+        false
+    });
+    let mut watched: Vec<_> = inputs.into_keys().collect();
+    watched.extend(failed.values().flatten().filter_map(|p| p.file.clone()));
+    leave_out_optional(found, &failed, left_out);
+    let mut problems = Vec::new();
+    for problem in found.keys().filter_map(|name| failed.get(name)).flatten() {
+        if !problems.contains(problem) {
+            problems.push(problem.clone());
+        }
     }
-    found.retain(|_, (path, _)| !inputs.contains(path));
-    Ok(Vec::from_iter(inputs))
+    match problems.is_empty() {
+        true => Ok(watched),
+        false => Err(ConfigError::of(None, problems)),
+    }
+}
+
+/// Removes the optional files that no module imports, unless they work and have a hook. `failed` has the errors of
+/// bundling.
+fn leave_out_optional(
+    found: &mut Found,
+    failed: &BTreeMap<String, Vec<Problem>>,
+    left_out: &mut LeftOut,
+) {
+    let (optional, required): (Vec<_>, Vec<_>) =
+        found.values().partition(|(path, _)| is_optional(path));
+    if optional.is_empty() {
+        return;
+    }
+    let mut kept = with_imports(found, required.iter().map(|(_, module)| module));
+    let mut reasons = BTreeMap::new();
+    for (_, module) in optional {
+        let family = with_imports(found, [module]);
+        let why = match failed.get(&module.name) {
+            Some(problems) => lines(problems).into_iter().next(),
+            None => unusable(found, &module.name, &family),
+        };
+        match why {
+            Some(why) => drop(reasons.insert(module.name.clone(), why)),
+            None => kept.extend(family),
+        }
+    }
+    for (name, why) in reasons.into_iter().filter(|(name, _)| !kept.contains(name)) {
+        left_out.extend(found.remove(&name).map(|(path, _)| (path, why)));
+    }
+}
+
+/// The names of these modules, and of those that they import directly or indirectly.
+fn with_imports<'a>(
+    found: &'a Found,
+    modules: impl IntoIterator<Item = &'a Module>,
+) -> BTreeSet<String> {
+    let (mut names, mut waiting) = (BTreeSet::new(), Vec::from_iter(modules));
+    while let Some(module) = waiting.pop() {
+        if !names.insert(module.name.clone()) {
+            continue;
+        }
+        for name in siblings(module) {
+            let stem = name
+                .strip_suffix(".ts")
+                .or_else(|| name.strip_suffix(".js"));
+            let imported = found.get(&name).or_else(|| found.get(stem?));
+            waiting.extend(imported.map(|(_, module)| module));
+        }
+    }
+    names
+}
+
+/// Why a module cannot be served with the others of its family.
+fn unusable(found: &Found, name: &str, family: &BTreeSet<String>) -> Option<String> {
+    let modules = family.iter().filter_map(|name| Some(&found.get(name)?.1));
+    match compile_alone(modules) {
+        Ok(compiled) => {
+            let has_hook = compiled.get(name)?.exports() != HookSet::NONE;
+            (!has_hook).then(|| "it exports no hook".to_owned())
+        }
+        Err(faults) => lines(&placed(found, faults)).into_iter().next(),
+    }
+}
+
+/// Gives errors their original files and positions.
+fn placed(found: &Found, faults: Vec<Fault>) -> Vec<Problem> {
+    let place = |fault: Fault| {
+        let Some((path, module)) = found.get(&fault.module) else {
+            return problem(None, fault.position, fault.detail);
+        };
+        let (file, position) = origin(path, &module.source, fault.position);
+        problem(Some(file), position, fault.detail)
+    };
+    faults.into_iter().map(place).collect()
 }
 
 /// The modules with a `requestHandler` or `fetch`.
@@ -197,15 +306,8 @@ fn bundle(found: &mut Found) -> Result<Vec<PathBuf>, ConfigError> {
 /// # Errors
 /// The modules do not compile, so their routes are unknown.
 fn answering(found: &Found) -> Result<Vec<String>, ConfigError> {
-    let placed = |fault: Fault| {
-        let Some((path, module)) = found.get(&fault.module) else {
-            return problem(None, fault.position, fault.detail);
-        };
-        let (file, position) = origin(path, &module.source, fault.position);
-        problem(Some(file), position, fault.detail)
-    };
     let compiled = compile_alone(found.values().map(|(_, module)| module))
-        .map_err(|faults| ConfigError::of(None, faults.into_iter().map(placed).collect()))?;
+        .map_err(|faults| ConfigError::of(None, placed(found, faults)))?;
     let answers = |name: &&String| {
         let module = compiled.get(name);
         module.is_some_and(|m| m.exports().contains(HookSet::REQUEST_HANDLER))

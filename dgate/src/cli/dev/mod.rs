@@ -20,6 +20,7 @@ use crate::start::reload::take_over;
 use crate::start::signals::Signals;
 use crate::start::{Builder, control_runtime, logging};
 use arc_swap::ArcSwap;
+use folder::Folder;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ impl Dev {
         let signals = Signals::new().map_err(StartError::io("signal handlers"))?;
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
         let loaded = match folder::config_file(&self.dir) {
-            Some(_) => self.look(&mut watch)?,
+            Some(_) => self.look(&mut watch)?.loaded,
             None => self.with_options(folder::empty(&self.dir)),
         };
         let _log = logging::init(&loaded.config.log)?;
@@ -86,10 +87,11 @@ impl Dev {
     }
 
     /// Loads the folder.
-    fn load(&self) -> Result<Loaded, StartError> {
-        let loaded = folder::load(&self.dir, self.upstream.as_deref())?;
+    fn load(&self) -> Result<Folder, StartError> {
+        let Folder { loaded, left_out } = folder::load(&self.dir, self.upstream.as_deref())?;
         default_certificate(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
-        Ok(self.with_options(loaded))
+        let loaded = self.with_options(loaded);
+        Ok(Folder { loaded, left_out })
     }
 
     /// Applies the options, and the settings that differ from those of `dgate serve`.
@@ -108,7 +110,7 @@ impl Dev {
     }
 
     /// Loads the folder without missing changes.
-    fn look(&self, watch: &mut Watch) -> Result<Loaded, StartError> {
+    fn look(&self, watch: &mut Watch) -> Result<Folder, StartError> {
         watch.renew();
         loop {
             let loaded = self.load();
@@ -118,7 +120,7 @@ impl Dev {
             watch.incomplete = !watch.has_folder() || loaded.is_err() && has_more();
             // Files that are newly watched may have changed since they were read.
             match &loaded {
-                Ok(found) if watch.also(found.files.values()) => {}
+                Ok(found) if watch.also(found.loaded.files.values()) => {}
                 _ => return loaded,
             }
         }
@@ -216,19 +218,14 @@ struct Turn<'a> {
 
 impl Turn<'_> {
     /// Applies the loaded folder, or reports the error.
-    fn take(&mut self, loaded: Result<Loaded, StartError>) {
-        if let Ok(loaded) = &loaded {
+    fn take(&mut self, folder: Result<Folder, StartError>) {
+        if let Ok(Folder { loaded, left_out }) = &folder {
             let texts = Texts::new(loaded.files.values().cloned());
             self.listener.0.store(Arc::new(texts));
-            // A configuration lists its modules explicitly.
-            let left_out = match loaded.source {
-                Some(_) => Vec::new(),
-                None => folder::left_out(&loaded.base_dir, &loaded.files),
-            };
             for line in left_out.iter().filter(|line| !self.left_out.contains(line)) {
                 eprintln!("{line}");
             }
-            self.left_out = left_out;
+            self.left_out.clone_from(left_out);
             if loaded.source.is_some() && std::mem::take(&mut self.own_stores) {
                 complain(
                     "the folder has a configuration now, but modules cannot use its secrets and collections",
@@ -237,7 +234,7 @@ impl Turn<'_> {
             }
         }
         let before = self.gateway.control().state();
-        let taken = loaded.and_then(|loaded| {
+        let taken = folder.and_then(|Folder { loaded, .. }| {
             let taken = take_over(self.gateway, self.server, &loaded);
             taken.map_err(|error| match &loaded.resources {
                 Some(resources) => relocate(error, resources, &loaded.files),

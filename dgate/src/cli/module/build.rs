@@ -2,14 +2,19 @@
 
 use super::printed;
 use super::show::{problem, report};
-use crate::cli::bundler::{Entry, NOT_BUNDLED};
+use crate::cli::bundler::{Entry, NOT_BUNDLED, origin};
 use crate::cli::{INVALID, complain};
 use crate::config::{ConfigError, Problem};
-use crate::js::read_module;
+use crate::input::source_map::comment;
+use crate::js::{Fault, InFile, read_module};
 use crate::resource::{Language, Module};
+use dgate_typescript::{BUNDLE, SourceMap};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+/// Maximum number of positions per line in a source map. Each lookup reads its line from the start.
+const PER_LINE: usize = 256;
 
 /// Arguments of `dgate module build`.
 #[derive(clap::Args)]
@@ -62,8 +67,15 @@ impl Build {
             names.any(|given| given.trim_start_matches("./") == name)
         };
         if let Some(bundled) = Entry::of(&self.file, module).bundle(&external)? {
+            self.check(Module::new(
+                "default",
+                &*module.name,
+                Language::JavaScript,
+                &*bundled.source,
+            ))?;
             return Ok((bundled.source, bundled.inputs));
         }
+        self.check(module.clone())?;
         let language = match module.language {
             Language::JavaScript => dgate_typescript::Language::JavaScript,
             _ => dgate_typescript::Language::TypeScript,
@@ -72,8 +84,52 @@ impl Build {
             problem(Some(self.file.clone()), Some((d.line, d.column)), d.message)
         };
         match dgate_typescript::transpile(&module.name, &module.source, language) {
-            Ok(out) => Ok((out.code, Vec::new())),
+            Ok(out) => match &out.map {
+                Some(map) => Ok((self.with_map(&out.code, map), Vec::new())),
+                None => Ok((out.code, Vec::new())),
+            },
             Err(found) => Err(found.into_iter().map(placed).collect()),
         }
     }
+
+    /// Refuses a module that no gateway would accept, such as one with an unavailable import.
+    fn check(&self, module: Module) -> Result<(), Vec<Problem>> {
+        let path = self.file.clone();
+        let built = InFile { path, module };
+        let placed = |fault: Fault| {
+            let (file, position) = origin(&built.path, &built.module.source, fault.position);
+            problem(Some(file), position, fault.detail)
+        };
+        let problems: Vec<_> = built.faults().into_iter().map(placed).collect();
+        problems.is_empty().then_some(()).ok_or(problems)
+    }
+
+    /// Transpiled code in the form of a bundle, so that errors have their original positions.
+    fn with_map(&self, code: &str, map: &SourceMap) -> String {
+        let entries = |(text, line): (&str, u32)| {
+            let positions = token_starts(text).take(PER_LINE).filter_map(|column| {
+                let (to_line, to_column) = map.original(line, column + 1)?;
+                Some([column, to_line.checked_sub(1)?, to_column.checked_sub(1)?])
+            });
+            let mut entries: Vec<_> = positions.collect();
+            entries.dedup_by_key(|[_, line, column]| (*line, *column));
+            entries
+        };
+        let lines = code.split('\n').zip(1..).map(entries);
+        let name = self.file.file_name().unwrap_or_default().to_string_lossy();
+        let map = comment(&name, std::iter::once(Vec::new()).chain(lines));
+        // `#!` is valid only in the first line.
+        let hidden = if code.starts_with("#!") { "//" } else { "" };
+        format!("{BUNDLE}\n{hidden}{}\n{map}", code.trim_end())
+    }
+}
+
+/// The offsets in a line at which a word or a punctuation mark starts.
+fn token_starts(line: &str) -> impl Iterator<Item = u32> {
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
+    let pairs = std::iter::once(b' ').chain(line.bytes()).zip(line.bytes());
+    pairs.zip(0..).filter_map(move |((before, byte), offset)| {
+        let continues = is_word(before) && is_word(byte);
+        (byte != b' ' && !continues).then_some(offset)
+    })
 }

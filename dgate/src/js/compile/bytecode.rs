@@ -87,7 +87,7 @@ fn placed(members: &[Arc<Prepared>], maps: &Maps, thrown: &Thrown) -> Fault {
         Some((File::Module(module), position)) => Fault::new(module, Some(position), detail),
         Some((File::Bundled(file), (line, column))) => {
             let detail = format!("{file}:{line}:{column}: {detail}");
-            match maps.bundle_of(file) {
+            match maps.bundle_of(&thrown.stack) {
                 Some(module) => Fault::new(module, None, detail),
                 None => of_first(members, detail),
             }

@@ -61,9 +61,6 @@ impl JsModule {
     }
 }
 
-/// The file extensions of modules, in the order in which they are tried.
-const EXTENSIONS: [&str; 4] = ["ts", "js", "mts", "mjs"];
-
 /// The file in a folder to which `./name`, `./name.ts` or `./name.js` refers.
 pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
     let name = specifier.strip_prefix("./").unwrap_or(specifier);
@@ -71,7 +68,7 @@ pub(crate) fn beside(folder: &Path, specifier: &str) -> Option<PathBuf> {
         .strip_suffix(".ts")
         .or_else(|| name.strip_suffix(".js"))
         .unwrap_or(name);
-    let files = EXTENSIONS.map(|extension| folder.join(format!("{stem}.{extension}")));
+    let files = InFile::MODULES.map(|extension| folder.join(format!("{stem}.{extension}")));
     files.into_iter().find(|file| file.is_file())
 }
 
@@ -120,6 +117,46 @@ pub(crate) struct InFile {
     pub(crate) module: Module,
 }
 
+impl InFile {
+    /// The file extensions of modules that others can import, in the order in which they are tried.
+    pub(crate) const MODULES: [&str; 4] = ["ts", "js", "mts", "mjs"];
+
+    /// The same, followed by those of files that are modules only after they are bundled.
+    #[cfg(feature = "cli")]
+    pub(crate) const ENTRIES: [&str; 6] = {
+        let [ts, js, mts, mjs] = Self::MODULES;
+        [ts, js, mts, mjs, "tsx", "jsx"]
+    };
+
+    /// The errors that the module has in any namespace: in its syntax, and in its imports other than `./name`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn faults(&self) -> Vec<Fault> {
+        let (module, revision) = (&self.module, 0);
+        let one = match super::prepare(&super::Source { module, revision }, None, &|_| None) {
+            Ok(one) => one,
+            Err(faults) => return faults,
+        };
+        let mut faults = Vec::new();
+        super::check_imports(&one, &std::collections::BTreeMap::new(), false, &mut faults);
+        for import in one
+            .out
+            .imports
+            .iter()
+            .filter(|i| i.specifier.starts_with("./"))
+        {
+            let at = (import.position.line, import.position.column);
+            faults.retain(|fault| fault.position != Some(at));
+        }
+        faults
+    }
+}
+
+/// Whether a source may import another module. Most bundles do not, and parsing them is slow.
+fn may_import_modules(source: &str) -> bool {
+    let starts = ["\"./", "'./", "`./"];
+    !dgate_typescript::is_bundle(source) || starts.iter().any(|start| source.contains(start))
+}
+
 /// A module, followed by the files beside it that it imports, directly or indirectly. Each one is named after its file.
 /// `prepare` can change a source before its imports are followed.
 pub(crate) fn family<E: From<LoadError>>(
@@ -140,8 +177,10 @@ pub(crate) fn family<E: From<LoadError>>(
             source,
         })?;
         prepare(&path, &mut module)?;
-        // The engine reports a missing file as an unresolved import.
-        waiting.extend(siblings(&module).iter().filter_map(|s| beside(folder, s)));
+        if may_import_modules(&module.source) {
+            // The engine reports a missing file as an unresolved import.
+            waiting.extend(siblings(&module).iter().filter_map(|s| beside(folder, s)));
+        }
         found.push(InFile { path, module });
     }
     Ok(found)

@@ -3,7 +3,6 @@
 
 use crate::input::source_map::InlineMap;
 use std::collections::HashMap;
-use std::sync::OnceLock;
 
 /// Maximum number of frames shown per stack.
 const FRAMES: usize = 16;
@@ -17,32 +16,23 @@ pub(crate) struct SourceFile {
     extension: &'static str,
     /// `None` if the source runs unchanged.
     map: Option<dgate_typescript::SourceMap>,
-    text: Box<dyn AsRef<str> + Send + Sync>,
-    /// Decoded on first use, because most bundles never need it.
-    inline: OnceLock<Option<InlineMap>>,
+    inline: Option<InlineMap>,
+    is_bundle: bool,
 }
 
 impl SourceFile {
+    /// Decodes the inline map of `text` now, because that would take too long in a request.
     pub(crate) fn new(
         extension: &'static str,
         map: Option<dgate_typescript::SourceMap>,
-        text: impl AsRef<str> + Send + Sync + 'static,
+        text: impl AsRef<str>,
     ) -> Self {
         Self {
             extension,
             map,
-            text: Box::new(text),
-            inline: OnceLock::new(),
+            inline: InlineMap::of(text.as_ref()),
+            is_bundle: dgate_typescript::is_bundle(text.as_ref()),
         }
-    }
-
-    fn text(&self) -> &str {
-        (*self.text).as_ref()
-    }
-
-    fn inline(&self) -> Option<&InlineMap> {
-        let map = self.inline.get_or_init(|| InlineMap::of(self.text()));
-        map.as_ref()
     }
 }
 
@@ -98,25 +88,43 @@ impl Maps {
         let map = source.map.as_ref();
         let original = map.and_then(|map| map.original(row, column));
         let (row, column) = original.unwrap_or((row, column));
-        match source.inline().map(|map| map.original(row, column)) {
+        match source.inline.as_ref().map(|map| map.original(row, column)) {
             Some(Some((file, position))) => Some((File::Bundled(file), position)),
             // This code of the bundler is in no file.
-            Some(None) if dgate_typescript::is_bundle(source.text()) => None,
+            Some(None) if source.is_bundle => None,
             _ => Some((File::Module(module), (row, column))),
         }
     }
 
-    /// The module that was bundled from a file in one of its frames. Its map is already decoded then.
-    pub(crate) fn bundle_of(&self, file: &str) -> Option<&str> {
-        let has =
-            |source: &SourceFile| matches!(source.inline.get(), Some(Some(map)) if map.has(file));
-        let names = self.0.iter().filter(|(_, source)| has(source));
-        names.map(|(name, _)| name.as_str()).min()
+    /// The module whose bundle has the topmost frame of a stack. Several modules may contain the same file, so the
+    /// frames below it decide between them. This is too slow for requests.
+    pub(crate) fn bundle_of(&self, stack: &str) -> Option<&str> {
+        let mut candidates: Vec<_> = self.bundles().collect();
+        let frames = stack
+            .lines()
+            .filter_map(|line| self.location(split(line)?.1));
+        for (file, position) in frames.take(FRAMES) {
+            let (File::Bundled(file), 2..) = (file, candidates.len()) else {
+                break;
+            };
+            let mut left = candidates.clone();
+            left.retain(|(_, map)| map.has_code_at(file, position));
+            if left.is_empty() {
+                break;
+            }
+            candidates = left;
+        }
+        candidates.into_iter().map(|(name, _)| name).min()
+    }
+
+    fn bundles(&self) -> impl Iterator<Item = (&str, &InlineMap)> {
+        let all = self.0.iter();
+        all.filter_map(|(name, source)| Some((name.as_str(), source.inline.as_ref()?)))
     }
 
     /// The file of a frame that [`Self::stack`] has written.
     fn mapped<'a>(&self, file: &'a str) -> Option<File<'a>> {
-        if self.bundle_of(file).is_some() {
+        if self.bundles().any(|(_, map)| map.has(file)) {
             return Some(File::Bundled(file));
         }
         let (module, _) = file.rsplit_once('.')?;

@@ -3,6 +3,7 @@
 use crate::cli::module::show::report;
 use crate::cli::module::sources::{Sources, serving};
 use crate::config::Config;
+use crate::js::InFile;
 use crate::js::testing::{Plan, Serve};
 use crate::start::Builder;
 use async_trait::async_trait;
@@ -196,8 +197,7 @@ fn add(
 
 /// The file for a name without extension.
 fn beside(folder: &Path, name: &str) -> Result<PathBuf, String> {
-    let candidates =
-        ["ts", "js", "tsx", "jsx"].map(|extension| folder.join(format!("{name}.{extension}")));
+    let candidates = InFile::ENTRIES.map(|extension| folder.join(format!("{name}.{extension}")));
     let mut all = candidates.into_iter().chain([folder.join(name)]);
     let found = all.find(|path| path.is_file());
     // Messages show `./x` without the dot.

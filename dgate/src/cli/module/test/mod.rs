@@ -6,7 +6,7 @@ use super::run::variable;
 use super::secrets::{self, Secrets};
 use super::show::{Texts, fault, report};
 use super::{printed, runtime};
-use crate::cli::bundler::{Unread, family};
+use crate::cli::bundler::{Unread, extension, family, is_test};
 use crate::cli::words::Words;
 use crate::cli::{INVALID, complain};
 use crate::config::ConfigError;
@@ -103,13 +103,26 @@ impl Test {
     }
 }
 
+/// Whether a file that was found in a folder has tests for this command.
+fn is_test_file(path: &Path) -> bool {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    stem.ends_with(".test")
+        && match extension(path) {
+            "ts" | "js" => true,
+            // Files such as `App.test.tsx` are usually the tests of a front end, for another tool.
+            other => {
+                InFile::ENTRIES.contains(&other)
+                    && crate::config::text::read(path).is_ok_and(|source| is_test(&source))
+            }
+        }
+}
+
 /// Collects test files. A file that is passed explicitly may have any name.
 fn find(path: &Path, named: bool, files: &mut Vec<PathBuf>) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if !std::fs::metadata(path).map_err(wrong)?.is_dir() {
-        let ends = [".test.ts", ".test.js", ".test.tsx", ".test.jsx"];
-        if named || ends.iter().any(|end| name.ends_with(end)) {
+        if named || is_test_file(path) {
             let path = path.strip_prefix("./").unwrap_or(path);
             files.push(path.to_owned());
         }
