@@ -1,25 +1,10 @@
 //! The long form of an entry in `modules` of a route: `{name, env}`. [`Route::modules`] has only the names, so serde
 //! knows only the short form, and this file reads and writes the other one.
 
+use super::Route;
 use super::env::Env;
-use super::{EnvValue, Route};
-use crate::input::{Diagnostic, NAME, Node, schema_of, typed_at, validate_at};
-use schemars::JsonSchema;
+use crate::input::{Diagnostic, Node, schema_of, typed_at, validate_at};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
-
-/// The name of a module, or a module with values for this route.
-#[derive(JsonSchema)]
-#[schemars(deny_unknown_fields, extend("type" = ["object", "string"]))]
-#[allow(dead_code, reason = "only its schema is used")]
-pub(super) struct ModuleUse {
-    /// Name of the module.
-    #[schemars(regex(pattern = NAME))]
-    name: String,
-    /// Values that add to the `env` of the module, and replace those of the same name.
-    #[schemars(default, skip_serializing_if = "BTreeMap::is_empty")]
-    env: BTreeMap<String, EnvValue>,
-}
 
 impl Route {
     /// Reads a route with both forms.

@@ -1,7 +1,6 @@
 //! A route: host and path patterns and conditions, and how matching requests are handled.
 
 use super::declared::Declared;
-use super::module_use::ModuleUse;
 use super::{EnvValue, default_namespace, is_default};
 use crate::input::{NAME, PluginUse};
 use dgate_core::units::{Limit, Size};
@@ -85,6 +84,19 @@ pub struct Route {
     /// Fields whose declared form differs from the one written here.
     #[serde(skip)]
     pub(super) declared: Declared,
+}
+
+/// The name of a module, or a module with values for this route.
+#[derive(JsonSchema)]
+#[schemars(deny_unknown_fields, extend("type" = ["object", "string"]))]
+#[allow(dead_code, reason = "only its schema is used")]
+struct ModuleUse {
+    /// Name of the module.
+    #[schemars(regex(pattern = NAME))]
+    name: String,
+    /// Values that add to the `env` of the module, and replace those of the same name.
+    #[schemars(default, skip_serializing_if = "BTreeMap::is_empty")]
+    env: BTreeMap<String, EnvValue>,
 }
 
 /// How a route treats a path that differs from one of its own in the trailing slash.

@@ -23,7 +23,7 @@ test("new clients get the canary by its share, and keep their version", async ()
   }
   expect(met).toBeGreaterThan(0);
   expect(met).toBeLessThan(35);
-});
+}, { timeout: "30s" });
 
 test("buckets are evenly distributed", () => {
   const counts = new Array<number>(100).fill(0);

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use super::docs;
 
 /// The source for modules that are not part of an example.
-const MODULE: &str = "export function requestHandler() { return \"hello\" }";
+const MODULE: &str =
+    "export function requestHandler() { return \"hello\" } export function scheduled() {}";
 
 /// Examples for other programs, or with a plugin that readers have to write.
 const FOREIGN: [&str; 2] = ["scrape_configs:", "name: tenant"];
@@ -140,7 +141,8 @@ fn complete(part: Value) -> Value {
             let service = json!({"namespace": namespace, "name": name, "urls": urls});
             wanted.push(("services", service));
         }
-        for name in list(&route, "modules") {
+        for entry in list(&route, "modules") {
+            let name = entry.get("name").unwrap_or(&entry);
             let module = json!({"namespace": namespace, "name": name, "source": MODULE});
             wanted.push(("modules", module));
         }

@@ -109,7 +109,7 @@ async fn private_addresses_need_a_permission_for_all_names() {
     );
     for url in [
         "file:///etc/passwd",
-        "data:without a comma",
+        "data:no-comma",
         "ftp://127.0.0.1/",
         "unix:/x",
         "http://",

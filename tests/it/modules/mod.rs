@@ -92,9 +92,9 @@ async fn rejects_invalid_fields_of_modules_with_pointers() {
         ),
         (json!({"source": "", "type": "python"}), "/type", "python"),
         (
-            json!({"source": "x".repeat(1024 * 1024 + 1)}),
+            json!({"source": "x".repeat(8 * 1024 * 1024 + 1)}),
             "/source",
-            "1MiB",
+            "8MiB",
         ),
         (
             json!({"source": "", "limits": {"cpu": "0s"}}),

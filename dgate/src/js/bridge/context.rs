@@ -96,13 +96,19 @@ impl<'js> Context<'js> {
         Ok(request)
     }
 
-    /// Records that the hook passes a request on. Returns its invocation and the request that it has got.
-    pub(super) fn passes_on(
-        &mut self,
+    /// Sends a request through the rest of the route.
+    pub(crate) fn pass_on(
+        this: &Class<'js, Self>,
+        ctx: &Ctx<'js>,
         vm: &Vm<'js>,
-    ) -> Result<(Arc<Call>, Option<Class<'js, Request<'js>>>)> {
-        self.has_passed_on = true;
-        Ok((self.call.clone(), self.given(vm)?))
+        request: Request<'js>,
+    ) -> Result<Promise<'js>> {
+        let (call, given) = {
+            let mut this = this.try_borrow_mut()?;
+            this.has_passed_on = true;
+            (this.call.clone(), this.given(vm)?)
+        };
+        next::begin(ctx, vm, call, given, request)
     }
 
     /// The request, if JavaScript has neither accessed nor replaced it.
@@ -426,7 +432,7 @@ impl<'js> Context<'js> {
                     .request_in_place(&vm)?
                     .into_js(&ctx)?,
             };
-            next::begin(&ctx, &vm, &this.0, Request::of(&ctx, input, init.0)?)
+            Self::pass_on(&this.0, &ctx, &vm, Request::of(&ctx, input, init.0)?)
         };
         begin().or_else(|error| rejected(&ctx, error))
     }

@@ -4,7 +4,6 @@
 
 use super::cf::CONNECTING_IP;
 use super::coding::narrow;
-use super::context::Context;
 use super::message::Received;
 use super::operation::{self, Answer};
 use super::request::{Replaced, Request};
@@ -18,7 +17,7 @@ use dgate_core::{Error, Next, Response};
 use http::header::{CONTENT_TYPE, HeaderMap};
 use http::request::Parts;
 use parking_lot::MappedMutexGuard;
-use rquickjs::{Class, Ctx, Exception, Promise, Result};
+use rquickjs::{Class, Ctx, Exception, Object, Promise, Result};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,7 +45,7 @@ pub(crate) fn handler_of<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
     request: &Request<'js>,
-) -> Result<Option<Class<'js, Context<'js>>>> {
+) -> Result<Option<Object<'js>>> {
     let Some(handled) = &request.handled else {
         return Ok(None);
     };
@@ -61,23 +60,20 @@ pub(crate) fn handler_of<'js>(
             "the request has ended: pass this work to `ctx.waitUntil`",
         )
     };
-    context
-        .as_ref()
-        .and_then(Class::from_object)
-        .map(Some)
-        .ok_or_else(ended)
+    context.map(Some).ok_or_else(ended)
 }
 
-/// Passes on a request to which JavaScript has no access, except to its signal.
-pub(crate) fn begin<'js>(
+/// Passes on a request to which JavaScript has no access, except to its signal. `call` is the invocation of the handler, and
+/// `given` the request that it has got.
+pub(super) fn begin<'js>(
     ctx: &Ctx<'js>,
     vm: &Vm<'js>,
-    context: &Class<'js, Context<'js>>,
+    call: Arc<Call>,
+    given: Option<Class<'js, Request<'js>>>,
     mut request: Request<'js>,
 ) -> Result<Promise<'js>> {
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let current = vm.call(ctx, "ctx.next")?;
-        let (call, given) = context.try_borrow_mut()?.passes_on(vm)?;
         let next = count(ctx, &call)?;
         let url = request.href();
         let given = given.ok_or(rquickjs::Error::Unknown)?;

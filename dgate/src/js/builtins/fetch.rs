@@ -4,6 +4,7 @@
 //! name was resolved, for the first request and for every redirect.
 
 use crate::js::bridge::coding::narrow;
+use crate::js::bridge::context::Context;
 use crate::js::bridge::message::Received;
 use crate::js::bridge::operation::{self, Answer};
 use crate::js::bridge::request::{Redirect, Request};
@@ -49,7 +50,8 @@ fn fetch<'js>(
 /// Starts a `fetch`. JavaScript has no access to the request, except to its signal.
 fn begin<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, mut request: Request<'js>) -> Result<Promise<'js>> {
     if let Some(context) = next::handler_of(ctx, vm, &request)? {
-        return next::begin(ctx, vm, &context, request);
+        let context = context.as_class().ok_or(rquickjs::Error::Unknown)?;
+        return Context::pass_on(context, ctx, vm, request);
     }
     operation::begin(ctx, vm, request.signal_if_any(), || {
         let (call, work) = work(ctx, vm, &mut request)?;

@@ -311,19 +311,12 @@ impl Modules {
 }
 
 fn maps(members: &[Arc<Prepared>]) -> Arc<Maps> {
-    /// Shares the source, because a bundle is large.
-    struct Text(Arc<Prepared>);
-    impl AsRef<str> for Text {
-        fn as_ref(&self) -> &str {
-            &self.0.module.source
-        }
-    }
     let files = members.iter().map(|one| {
         let extension = match one.module.language {
             Language::JavaScript => ".js",
             _ => ".ts",
         };
-        let file = SourceFile::new(extension, one.out.map.clone(), Text(one.clone()));
+        let file = SourceFile::new(extension, one.out.map.clone(), &one.module.source);
         (one.module.name.clone(), file)
     });
     Arc::new(Maps(files.collect()))

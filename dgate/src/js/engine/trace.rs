@@ -25,13 +25,13 @@ impl SourceFile {
     pub(crate) fn new(
         extension: &'static str,
         map: Option<dgate_typescript::SourceMap>,
-        text: impl AsRef<str>,
+        text: &str,
     ) -> Self {
         Self {
             extension,
             map,
-            inline: InlineMap::of(text.as_ref()),
-            is_bundle: dgate_typescript::is_bundle(text.as_ref()),
+            inline: InlineMap::of(text),
+            is_bundle: dgate_typescript::is_bundle(text),
         }
     }
 }

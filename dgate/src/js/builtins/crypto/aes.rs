@@ -1,16 +1,11 @@
 //! AES keys, and their operations on whole messages: the modes of `modes.rs`, and key wrapping (RFC 3394).
 
 use super::algorithm::Fail;
-use super::modes::{Blocks, Cipher, Counter, Gcm, block};
+use super::modes::{Blocks, CHANGED, Cipher, Counter, FAILED, Gcm, block, unbound};
 use super::secret::Secret;
 use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use aws_lc_rs::cipher::{
-    AES_128, AES_192, AES_256, DecryptingKey, DecryptionContext, EncryptingKey, UnboundCipherKey,
-};
+use aws_lc_rs::cipher::{DecryptingKey, DecryptionContext, EncryptingKey};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-
-pub(super) const FAILED: Fail = Fail::Operation("encryption failed");
-pub(super) const CHANGED: Fail = Fail::Operation("decryption failed");
 
 /// The initial value of AES-KW (RFC 3394, 2.2.3.1).
 const WRAPPED: [u8; 8] = [0xa6; 8];
@@ -65,29 +60,20 @@ impl Aes {
         })
     }
 
-    pub(super) fn unbound(&self) -> Result<UnboundCipherKey, Fail> {
-        let algorithm = match self.secret.bits() {
-            128 => &AES_128,
-            192 => &AES_192,
-            _ => &AES_256,
-        };
-        UnboundCipherKey::new(algorithm, self.secret.bytes()).map_err(|_| FAILED)
-    }
-
     /// Starts a message that arrives in pieces. `bits` is the length of the counter of AES-CTR.
     pub(super) fn start(&self, encrypt: bool, iv: &[u8], bits: u32) -> Result<Cipher, Fail> {
         let first = |error| <[u8; 16]>::try_from(iv).map_err(|_| Fail::Operation(error));
         Ok(match self.mode {
             Mode::Cbc => {
                 let iv = first("the iv of AES-CBC must have 16 bytes")?;
-                Cipher::Blocks(Box::new(Blocks::new(self, encrypt, Some(iv))?))
+                Cipher::Blocks(Box::new(Blocks::new(&self.secret, encrypt, Some(iv))?))
             }
-            Mode::Ecb => Cipher::Blocks(Box::new(Blocks::new(self, encrypt, None)?)),
+            Mode::Ecb => Cipher::Blocks(Box::new(Blocks::new(&self.secret, encrypt, None)?)),
             Mode::Ctr => {
                 let counter = first("the counter of AES-CTR must have 16 bytes")?;
-                Cipher::Counter(Box::new(Counter::new(self, counter, bits)?))
+                Cipher::Counter(Box::new(Counter::new(&self.secret, counter, bits)?))
             }
-            Mode::Gcm => Cipher::Gcm(Box::new(Gcm::new(self, encrypt, iv)?)),
+            Mode::Gcm => Cipher::Gcm(Box::new(Gcm::new(&self.secret, encrypt, iv)?)),
             Mode::Kw => return Err(Fail::Operation("AES-KW only wraps keys")),
         })
     }
@@ -152,7 +138,7 @@ impl Aes {
                 "AES-KW wraps a multiple of 8 bytes, from 16 bytes to 2 MiB",
             ));
         }
-        let key = EncryptingKey::ecb(self.unbound()?).map_err(|_| FAILED)?;
+        let key = EncryptingKey::ecb(unbound(&self.secret)?).map_err(|_| FAILED)?;
         let (mut check, mut step) = (u64::from_be_bytes(WRAPPED), 0);
         for _ in 0..6 {
             for part in text.as_chunks_mut::<8>().0 {
@@ -170,7 +156,7 @@ impl Aes {
         let (check, rest) = parts
             .filter(|(_, rest)| is_wrappable(rest.len()))
             .ok_or(CHANGED)?;
-        let key = DecryptingKey::ecb(self.unbound()?).map_err(|_| CHANGED)?;
+        let key = DecryptingKey::ecb(unbound(&self.secret)?).map_err(|_| CHANGED)?;
         let (mut check, mut step) = (u64::from_be_bytes(*check), rest.len() as u64 / 8 * 6);
         for _ in 0..6 {
             for part in rest.as_chunks_mut::<8>().0.iter_mut().rev() {

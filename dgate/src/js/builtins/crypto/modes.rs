@@ -3,12 +3,28 @@
 //! aws-lc encrypts the blocks. This file adds what aws-lc-rs does not offer: counters that are shorter than a block,
 //! optional padding, and GCM in pieces, with any length of `iv` and tag.
 
-use super::aes::{Aes, CHANGED, FAILED};
 use super::algorithm::Fail;
-use aws_lc_rs::cipher::{DecryptingKey, DecryptionContext, EncryptingKey, EncryptionContext};
+use super::secret::Secret;
+use aws_lc_rs::cipher::{
+    AES_128, AES_192, AES_256, DecryptingKey, DecryptionContext, EncryptingKey, EncryptionContext,
+    UnboundCipherKey,
+};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ghash::GHash;
 use ghash::universal_hash::UniversalHash;
+
+pub(super) const FAILED: Fail = Fail::Operation("encryption failed");
+pub(super) const CHANGED: Fail = Fail::Operation("decryption failed");
+
+/// The key for one of the ciphers of aws-lc.
+pub(super) fn unbound(secret: &Secret) -> Result<UnboundCipherKey, Fail> {
+    let algorithm = match secret.bits() {
+        128 => &AES_128,
+        192 => &AES_192,
+        _ => &AES_256,
+    };
+    UnboundCipherKey::new(algorithm, secret.bytes()).map_err(|_| FAILED)
+}
 
 const BLOCK: usize = 16;
 type Block = [u8; BLOCK];
@@ -69,8 +85,8 @@ pub(super) struct Blocks {
 }
 
 impl Blocks {
-    pub(super) fn new(aes: &Aes, encrypt: bool, iv: Option<Block>) -> Result<Self, Fail> {
-        let key = aes.unbound()?;
+    pub(super) fn new(secret: &Secret, encrypt: bool, iv: Option<Block>) -> Result<Self, Fail> {
+        let key = unbound(secret)?;
         let key = match (encrypt, iv.is_some()) {
             (true, true) => EncryptingKey::cbc(key).map(Direction::Encrypt),
             (true, false) => EncryptingKey::ecb(key).map(Direction::Encrypt),
@@ -161,7 +177,7 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    pub(super) fn new(aes: &Aes, first: Block, bits: u32) -> Result<Self, Fail> {
+    pub(super) fn new(secret: &Secret, first: Block, bits: u32) -> Result<Self, Fail> {
         if !(1..=128).contains(&bits) {
             return Err(Fail::Operation(
                 "the length of the counter of AES-CTR must be 1 to 128 bits",
@@ -169,7 +185,7 @@ impl Counter {
         }
         let mask = u128::MAX >> (128 - bits);
         Ok(Self {
-            key: EncryptingKey::ctr(aes.unbound()?).map_err(|_| FAILED)?,
+            key: EncryptingKey::ctr(unbound(secret)?).map_err(|_| FAILED)?,
             next: u128::from_be_bytes(first),
             mask,
             left: mask.saturating_add(1),
@@ -282,8 +298,8 @@ pub(super) struct Gcm {
 }
 
 impl Gcm {
-    pub(super) fn new(aes: &Aes, encrypt: bool, iv: &[u8]) -> Result<Self, Fail> {
-        let ecb = EncryptingKey::ecb(aes.unbound()?).map_err(|_| FAILED)?;
+    pub(super) fn new(secret: &Secret, encrypt: bool, iv: &[u8]) -> Result<Self, Fail> {
+        let ecb = EncryptingKey::ecb(unbound(secret)?).map_err(|_| FAILED)?;
         let key = block(&ecb, [0; BLOCK])?;
         let first = match iv.len() {
             0 => return Err(Fail::Operation("the iv of AES-GCM must not be empty")),
@@ -298,7 +314,7 @@ impl Gcm {
                 authenticator.finish()
             }
         };
-        let (mut counter, mut mask) = (Counter::new(aes, first, 32)?, [0; BLOCK]);
+        let (mut counter, mut mask) = (Counter::new(secret, first, 32)?, [0; BLOCK]);
         counter.apply(&mut mask)?;
         Ok(Self {
             encrypt,

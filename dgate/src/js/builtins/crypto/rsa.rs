@@ -1,9 +1,9 @@
 //! Keys for RSASSA-PKCS1-v1_5, RSA-PSS and RSA-OAEP (RFC 8017) with 2048 to 8192 bits.
 
-use super::aes::{CHANGED, FAILED};
 use super::algorithm::{Fail, Hash};
 use super::der::{self, Reader};
 use super::jwk::Jwk;
+use super::modes::{CHANGED, FAILED};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{

@@ -6,6 +6,7 @@
 //! ([`replay`]). [`rewrite`] holds both.
 
 mod memory;
+mod plan;
 mod record;
 mod replay;
 mod rewrite;

@@ -2,7 +2,7 @@
 //! `tokens.ts`, such as `["text", 0, "hello", false]`.
 
 use super::memory::{ENTRY, Tally};
-use super::rewrite::{Handler, Plan};
+use super::plan::{Handler, Plan};
 use crate::js::engine::clock::Clock;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, Doctype, DocumentEnd, EndTag, SourceLocation, TextChunk};

@@ -2,8 +2,8 @@
 //! noted for each call, and writes the output.
 
 use super::memory::{ENTRY, Tally};
+use super::plan::{Handler, Plan};
 use super::record::Counter;
-use super::rewrite::{Handler, Plan};
 use crate::js::engine::clock::Clock;
 use lol_html::errors::RewritingError;
 use lol_html::html_content::{Comment, ContentType, Doctype, DocumentEnd, EndTag, TextChunk};

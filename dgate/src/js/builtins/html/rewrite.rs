@@ -1,6 +1,7 @@
 //! The native state of one rewritten document: its two parsers, and the memory that they hold.
 
-use super::memory::{ELEMENT, Incomplete, PARSER};
+use super::memory::{ELEMENT, Incomplete};
+use super::plan::{Plan, Rule};
 use super::record::Recorder;
 use super::replay::Replayer;
 use super::selector;
@@ -8,15 +9,11 @@ use crate::js::engine::raw::{self, Charge};
 use crate::js::engine::text::{JsonText, Text};
 use crate::js::engine::vm::vm;
 use encoding_rs::{Encoding, UTF_8};
+use lol_html::AsciiCompatibleEncoding;
 use lol_html::errors::RewritingError;
-use lol_html::html_content::{Comment, Doctype, DocumentEnd, TextChunk};
-use lol_html::send::{DocumentContentHandlers, Element, ElementContentHandlers, Settings};
-use lol_html::{AsciiCompatibleEncoding, HandlerResult, MemorySettings, Selector};
 use rquickjs::class::Trace;
 use rquickjs::function::Func;
 use rquickjs::{Class, Ctx, Exception, JsLifetime, Object, Result, TypedArray, Value};
-use serde::Deserialize;
-use std::borrow::Cow;
 
 /// Maximum length of all selectors of a rewriter. The time to compile them grows with its square.
 const SELECTORS: usize = 32 * 1024;
@@ -27,73 +24,6 @@ const TOO_LARGE: &str =
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("check", Func::from(check))?;
     native.set("start", Func::from(start))
-}
-
-/// One call of `on`, or of `onDocument` if it has no selector, and the handlers that it has.
-#[derive(Deserialize)]
-struct Rule {
-    selector: Option<String>,
-    element: bool,
-    text: bool,
-    comments: bool,
-    doctype: bool,
-    end: bool,
-}
-
-/// Receives the calls of a parser. `rule` is the index of the rule that has matched.
-pub(super) trait Handler: Clone + Send + 'static {
-    fn element(&self, rule: usize, element: &mut Element<'_, '_>) -> HandlerResult;
-    fn text(&self, rule: usize, text: &mut TextChunk<'_>) -> HandlerResult;
-    fn comment(&self, rule: usize, comment: &mut Comment<'_>) -> HandlerResult;
-    fn doctype(&self, rule: usize, doctype: &mut Doctype<'_>) -> HandlerResult;
-    fn end(&self, rule: usize, end: &mut DocumentEnd<'_>) -> HandlerResult;
-}
-
-/// What both parsers of a document have in common.
-pub(super) struct Plan {
-    rules: Vec<(Option<Selector>, Rule)>,
-    encoding: AsciiCompatibleEncoding,
-    /// The selector `*`. `None` without selectors, because the parsers then do not keep open elements.
-    pub(super) any: Option<Selector>,
-    /// The memory of both parsers for an open element. It has a note for each part of a selector that has matched.
-    pub(super) element: usize,
-}
-
-impl Plan {
-    pub(super) fn settings(&self, handler: &impl Handler) -> Settings<'static, '_> {
-        let memory = MemorySettings::new().with_max_allowed_memory_usage(PARSER);
-        let mut settings = Settings::new_send()
-            .with_encoding(self.encoding)
-            .with_memory_settings(memory);
-        for (index, (selector, rule)) in self.rules.iter().enumerate() {
-            // Each kind of handler makes the parser decode more, so only those of the rule are added.
-            macro_rules! add {
-                ($handlers:ident . $field:ident, $method:ident, $token:ty) => {
-                    if rule.$field {
-                        let handler = handler.clone();
-                        $handlers = $handlers.$field(move |token: &mut $token| -> HandlerResult {
-                            handler.$method(index, token)
-                        });
-                    }
-                };
-            }
-            settings = if let Some(selector) = selector {
-                let mut handlers = ElementContentHandlers::default();
-                add!(handlers.element, element, Element<'_, '_>);
-                add!(handlers.text, text, TextChunk<'_>);
-                add!(handlers.comments, comment, Comment<'_>);
-                settings.append_element_content_handler((Cow::Borrowed(selector), handlers))
-            } else {
-                let mut handlers = DocumentContentHandlers::default();
-                add!(handlers.doctype, doctype, Doctype<'_>);
-                add!(handlers.text, text, TextChunk<'_>);
-                add!(handlers.comments, comment, Comment<'_>);
-                add!(handlers.end, end, DocumentEnd<'_>);
-                settings.append_document_content_handler(handlers)
-            };
-        }
-        settings
-    }
 }
 
 fn check(ctx: Ctx<'_>, Text(text): Text) -> Result<()> {
