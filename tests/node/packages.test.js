@@ -17,7 +17,7 @@ const CASES = {
       app.post("/form", async (c) => c.json(await c.req.parseBody(), 201));
       app.get("/private", jwt.jwt({ secret: "key", alg: "HS256" }), (c) => c.json(c.get("jwtPayload")));
       const token = await jwt.sign({ sub: "ann" }, "key", "HS256");
-      const results = [token];
+      const results = [token, app.fetch.name, app.constructor.name, cors.cors.name, cors.cors().name];
       for (const [path, init] of [
         ["/users/7?q=%C3%BC", { headers: { cookie: "a=b%20c", origin: "https://a.test" } }],
         ["/users/x"],

@@ -20,7 +20,7 @@
 //!
 //! The files, in the order of their use: `nesting` (required stack size), `parse`, `legality` (unsupported syntax that
 //! swc accepts), `scope` (redeclarations), `accessor` (compiles `accessor` fields), `namespaces` (connects merged
-//! namespaces), `collect` (imports and exports), and `emit` (code and source map).
+//! namespaces), `collect` (imports and exports), `names` (shortens bundles), and `emit` (code and source map).
 
 mod accessor;
 mod collect;
@@ -28,6 +28,7 @@ mod diagnostic;
 mod emit;
 mod legality;
 mod module;
+mod names;
 mod namespaces;
 mod nesting;
 mod parse;

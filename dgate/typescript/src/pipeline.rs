@@ -13,7 +13,8 @@ use swc_core::ecma::transforms::typescript::{Config, typescript};
 use crate::diagnostic::{Fault, place_all};
 use crate::position::Lines;
 use crate::{
-    Diagnostic, Language, Transpiled, accessor, collect, emit, legality, namespaces, parse, scope,
+    Diagnostic, Language, Transpiled, accessor, collect, emit, is_bundle, legality, names,
+    namespaces, parse, scope,
 };
 
 pub(crate) fn run(
@@ -78,7 +79,10 @@ fn compile(
     let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
 
     if !typed && !accessors {
-        source.clone_into(&mut transpiled.code);
+        transpiled.code = match is_bundle(source) {
+            true => names::without_calls(source, module_of(&program)?),
+            false => source.to_owned(),
+        };
         return Ok(transpiled);
     }
     program.mutate(inject_helpers(unresolved));

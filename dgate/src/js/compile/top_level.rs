@@ -24,9 +24,15 @@ pub(super) fn of(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
                 false => one.env.clone(),
             },
             is_script: one.out.exports.is_empty(),
+            wants_process: !one.env.values.is_empty() || names_process(&one.out.code),
         }
     };
     members.iter().map(top_level).collect()
+}
+
+fn names_process(code: &str) -> bool {
+    let mut places = memchr::memmem::find_iter(code.as_bytes(), "process");
+    places.any(|at| !code[..at].ends_with(['"', '\'']))
 }
 
 /// The values on which the modules do not disagree, for a library that has none of its own.

@@ -32,6 +32,8 @@ pub(crate) struct TopLevel {
     pub(crate) env: Arc<Env>,
     /// Whether it exports nothing. It may use `addEventListener`, and then expects its `env` in globals.
     pub(crate) is_script: bool,
+    /// Whether it has `env`, or uses the name `process` in its code.
+    pub(crate) wants_process: bool,
 }
 
 impl TopLevel {

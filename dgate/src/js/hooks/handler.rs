@@ -11,17 +11,19 @@ use crate::js::engine::code::Hook;
 use crate::js::engine::onward::{Onward, Used};
 use dgate_core::hook::Flow;
 use dgate_core::{Error, ErrorKind, Exchange, Next, Request, Response};
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 
 impl JsModule {
-    /// Without `next`, the handler cannot pass the request on.
-    pub(super) async fn handle(
-        &self,
-        ctx: &Exchange,
+    /// Starts the handler at once, so that the future needs no room for the request. Without `next`, the handler cannot pass
+    /// the request on.
+    pub(super) fn handle<'a>(
+        &'a self,
+        ctx: &'a Exchange,
         req: Request,
         next: Option<Next>,
-    ) -> Flow<Response> {
+    ) -> BoxFuture<'a, Flow<Response>> {
         let (mut parts, body) = req.into_parts();
         // The spare keeps the data that the hook reads, until the hook has ended.
         let (body, spare) = Spare::of(body, Side::Handled);
@@ -29,7 +31,7 @@ impl JsModule {
         let hook = self.0.handler;
         let (mut used, mut fallback) = (None, None);
         if hook == Hook::Fetch {
-            fallback.clone_from(&next);
+            fallback = next.clone().map(Box::new);
             used = show_address(ctx, &mut parts.headers);
         }
         let onward = next.map(|next| Onward {
@@ -53,12 +55,13 @@ impl JsModule {
             Given::Onward(onward),
             move |finished, value| finished.handled(hook, value, &asked),
         );
-        match (answer.await, fallback) {
-            (Ok(response), _) => Ok(*response),
-            // Boxed, because few requests need it.
-            (Err(error), Some(next)) => Box::pin(self.pass_through(ctx, error, spare, next)).await,
-            (Err(error), None) => Err(error.into()),
-        }
+        Box::pin(async move {
+            match answer.await {
+                Ok(response) => Ok(*response),
+                // Boxed, because few requests need it.
+                Err(error) => Box::pin(self.pass_through(ctx, error, spare, fallback)).await,
+            }
+        })
     }
 
     /// Sends the request to the service after an exception, if the handler has asked for that.
@@ -67,11 +70,12 @@ impl JsModule {
         ctx: &Exchange,
         error: Error,
         spare: Spare,
-        next: Next,
+        next: Option<Box<Next>>,
     ) -> Flow<Response> {
-        if error.kind() != ErrorKind::Module || spare.is_touched() {
+        let Some(next) = next.filter(|_| error.kind() == ErrorKind::Module && !spare.is_touched())
+        else {
             return Err(error.into());
-        }
+        };
         let head = ctx
             .vars()
             .get_mut::<PassThrough>()

@@ -186,7 +186,7 @@ impl Hooks for JsModule {
         'c: 'f,
         Self: 'f,
     {
-        Box::pin(self.handle(ctx, req, Some(next)))
+        self.handle(ctx, req, Some(next))
     }
 
     async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {

@@ -59,6 +59,10 @@ pub(super) fn load<'js>(
     let glue = Glue::read_from(&runtime, &prototypes)?;
     let vm = vm(ctx)?;
     vm.glue.replace(Some(glue));
+    // Earlier releases have no `process`, and modules that only search the globals for it still find none.
+    if code.test.is_none() && !code.top_level.iter().any(|one| one.wants_process) {
+        ctx.globals().remove("process")?;
+    }
     if matches!(&*code.top_level, [one] if one.needs_globals()) {
         workers::expose_env(ctx)?;
     }

@@ -279,3 +279,21 @@ fn compiled_modules_link() {
         Ok(r#"[{"level":10},9,3,["C","Level","default","n","up"],1]"#)
     );
 }
+
+#[test]
+fn a_bundle_keeps_only_the_calls_that_change_a_name() {
+    let code = r#"
+        var same = __name(() => 1, "same"), other2 = __name(() => 2, "other");
+        class A { field = __name(function () {}, "field"); static { __name(this, "A"); } }
+        function outer() { function inner() {} __name(inner, "inner"); return { ü: __name(() => 3, "ü") }; }"#;
+    let source = format!("{}{code}", dgate_typescript::BUNDLE);
+    let shortened = javascript(&source).code;
+    assert_eq!(shortened.len(), source.len());
+    let left: Vec<_> = shortened
+        .split("__name(")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').nth(1))
+        .collect();
+    assert_eq!(left, ["other", "A", "ü"]);
+    assert_eq!(javascript(code).code, code);
+}

@@ -1,0 +1,98 @@
+//! Removes the calls of `__name` from a bundle that change nothing.
+//!
+//! esbuild wraps every function in such a call, in case it has renamed its variable. The call runs whenever the function is
+//! created, which is a quarter of the work of a request in Hono. Spaces take its place, so the source map stays valid.
+
+use swc_core::common::{BytePos, Spanned};
+use swc_core::ecma::ast::*;
+use swc_core::ecma::visit::{Visit, VisitWith};
+
+use crate::parse::BASE;
+
+/// The source without those calls.
+pub(crate) fn without_calls(source: &str, module: &Module) -> String {
+    let mut calls = Calls {
+        code: source.to_owned(),
+    };
+    module.visit_with(&mut calls);
+    calls.code
+}
+
+struct Calls {
+    code: String,
+}
+
+impl Calls {
+    /// Leaves only the parentheses and the first argument of `__name(…, "name")`, if `has_name` accepts that argument.
+    fn unwrap(&mut self, name: &str, value: &Expr, has_name: impl Fn(&Expr) -> bool) {
+        let Expr::Call(call) = value else { return };
+        let (Callee::Expr(callee), [function, given]) = (&call.callee, &call.args[..]) else {
+            return;
+        };
+        let is_same = matches!(&*given.expr, Expr::Lit(Lit::Str(text)) if text.value == *name);
+        if !(callee.is_ident_ref_to("__name") && is_same && has_name(&function.expr)) {
+            return;
+        }
+        let range =
+            |start: BytePos, end: BytePos| (start.0 - BASE) as usize..(end.0 - BASE) as usize;
+        let rest = range(function.expr.span_hi(), given.expr.span_hi());
+        // Without line breaks and characters of several bytes, no position moves.
+        if self
+            .code
+            .get(rest.clone())
+            .is_some_and(|text| text.is_ascii() && !text.contains(['\n', '\r']))
+        {
+            for part in [range(callee.span_lo(), callee.span_hi()), rest] {
+                self.code
+                    .replace_range(part.clone(), &" ".repeat(part.len()));
+            }
+        }
+    }
+
+    /// An anonymous function takes the name of what it is assigned to.
+    fn assigned(&mut self, name: &str, value: Option<&Expr>) {
+        let is_anonymous = |function: &Expr| {
+            matches!(
+                function,
+                Expr::Arrow(_) | Expr::Fn(FnExpr { ident: None, .. })
+            )
+        };
+        if let Some(value) = value {
+            self.unwrap(name, value, is_anonymous);
+        }
+    }
+}
+
+impl Visit for Calls {
+    fn visit_var_declarator(&mut self, variable: &VarDeclarator) {
+        if let Pat::Ident(name) = &variable.name {
+            self.assigned(&name.sym, variable.init.as_deref());
+        }
+        variable.visit_children_with(self);
+    }
+
+    fn visit_class_prop(&mut self, field: &ClassProp) {
+        if let PropName::Ident(name) = &field.key {
+            self.assigned(&name.sym, field.value.as_deref());
+        }
+        field.visit_children_with(self);
+    }
+
+    fn visit_key_value_prop(&mut self, property: &KeyValueProp) {
+        if let PropName::Ident(name) = &property.key {
+            self.assigned(&name.sym, Some(&property.value));
+        }
+        property.visit_children_with(self);
+    }
+
+    /// `function run() {}` is followed by `__name(run, "run")`.
+    fn visit_stmts(&mut self, statements: &[Stmt]) {
+        for pair in statements.windows(2) {
+            if let [Stmt::Decl(Decl::Fn(function)), Stmt::Expr(next)] = pair {
+                let name = &*function.ident.sym;
+                self.unwrap(name, &next.expr, |argument| argument.is_ident_ref_to(name));
+            }
+        }
+        statements.visit_children_with(self);
+    }
+}
