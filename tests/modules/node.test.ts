@@ -123,7 +123,7 @@ test("a buffer above the memory limit ends only its request", async () => {
     const size = Number(new URL(ctx.request.url).searchParams.get("size"));
     return new Response(String(Buffer.alloc(size, "ab").toString("base64").length));
   }`;
-  const gw = gateway({ modules: [{ source }] });
+  const gw = gateway({ modules: [{ source }], limits: { cpu: "20s" } });
   expect((await gw.fetch("/?size=2000000000")).ok).toBe(false);
   expect(await (await gw.fetch("/?size=300000")).text()).toBe("400000");
 });
