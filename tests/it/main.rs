@@ -36,6 +36,7 @@ mod login;
 mod logs;
 mod module_cli;
 mod modules;
+mod on_call;
 mod parity;
 mod paths;
 mod plugins;

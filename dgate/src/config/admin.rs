@@ -2,7 +2,8 @@
 //!
 //! Secrets are [`SecretText`]s, which appear neither in `{:?}` nor in a serialized configuration.
 
-use super::{Diagnostic, Limit, ListenAddr, Node, Size, address, join};
+use super::{Diagnostic, Limit, ListenAddr, Node, Size, join};
+use crate::input::address;
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -103,6 +103,17 @@ impl RouteMetrics {
         }
     }
 
+    pub(crate) fn ended(
+        &self,
+        _: &crate::Exchange,
+        status: http::StatusCode,
+        bytes: u64,
+        latency: Duration,
+        _: Option<crate::ErrorKind>,
+    ) {
+        self.answered(status, bytes, latency);
+    }
+
     /// Records an attempt at the upstream after the first one.
     pub fn retried(&self) {
         self.retries

@@ -335,7 +335,7 @@ impl Record {
         of_candidate
             .or(route.map(|r| &r.metrics))
             .unwrap_or(&UNROUTED)
-            .answered(status, bytes, latency);
+            .ended(ctx, status, bytes, latency, error);
         if let Some(access) = self.access.take() {
             let outcome = Outcome {
                 status,
