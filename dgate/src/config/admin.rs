@@ -16,6 +16,9 @@ use std::path::PathBuf;
 pub struct AdminConfig {
     /// Address of the Admin API. `none` turns it off. Addresses beyond loopback need authentication.
     pub listen: Limit<ListenAddr>,
+    /// Further address that serves only `/healthz`, `/readyz` and `/metrics`, without authentication and TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status_listen: Option<ListenAddr>,
     /// Authentication method.
     pub auth: AdminAuth,
     /// Networks that can use it. Empty: all.
@@ -34,6 +37,7 @@ impl Default for AdminConfig {
     fn default() -> Self {
         Self {
             listen: Limit::Of(ListenAddr::loopback(9080)),
+            status_listen: None,
             auth: AdminAuth::default(),
             allow: Vec::new(),
             watch_only: false,

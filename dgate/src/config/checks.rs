@@ -97,6 +97,7 @@ impl Config {
             ("proxy.listen", self.proxy.listen.as_slice()),
             ("proxy.tls.listen", tls),
             ("admin.listen", admin.as_slice()),
+            ("admin.status_listen", self.admin.status_listen.as_slice()),
         ] {
             for (i, address) in list.iter().enumerate() {
                 // With port 0, each listener gets a different port.

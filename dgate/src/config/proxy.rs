@@ -58,6 +58,10 @@ pub struct ProxyConfig {
     pub geoip_file: Vec<PathBuf>,
     /// Limits for clients.
     pub limits: LimitsConfig,
+    /// Time for which new connections are still accepted after SIGTERM, while `/readyz` returns 503. By default, until
+    /// all clients that poll `/readyz` have seen that, and 10s at most.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_delay: Option<Duration>,
     /// Maximum time for requests in flight during a shutdown.
     pub shutdown_timeout: Duration,
     /// Headers for every response. They replace those of the upstream, but `Set-Cookie`, `Vary`, `Link` and
@@ -111,6 +115,7 @@ impl Default for ProxyConfig {
             client_ip_headers: vec!["X-Forwarded-For".to_owned()],
             geoip_file: Vec::new(),
             limits: LimitsConfig::default(),
+            drain_delay: None,
             // The time that Kubernetes allows between SIGTERM and SIGKILL.
             shutdown_timeout: Duration::from_secs(30),
             response_headers: BTreeMap::new(),
