@@ -1,0 +1,34 @@
+// Repeats an action at a steady rate, and counts its results.
+
+import { setTimeout } from "node:timers/promises";
+
+export interface Activity {
+  name: string;
+  perSecond: number;
+  /** Runs the action for the `n`th time. It throws if the gateway does not behave as expected. */
+  run(n: number): Promise<unknown>;
+}
+
+export interface Outcome {
+  name: string;
+  done: number;
+  failed: number;
+  lastError?: string;
+}
+
+/** The runs of one activity do not overlap, so a busy machine gets less traffic and not more connections. */
+export async function repeat(activity: Activity, signal: AbortSignal): Promise<Outcome> {
+  const outcome: Outcome = { name: activity.name, done: 0, failed: 0 };
+  for (let n = 0; !signal.aborted; n++) {
+    const pause = setTimeout(1000 / activity.perSecond);
+    try {
+      await activity.run(n);
+      outcome.done++;
+    } catch (error) {
+      outcome.failed++;
+      outcome.lastError = String(error);
+    }
+    await pause;
+  }
+  return outcome;
+}

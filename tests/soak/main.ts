@@ -1,0 +1,92 @@
+// The soak test: `just soak [MINUTES]`, on Linux.
+//
+// One gateway gets light traffic, changes and reloads. The first third of the time is the warm-up. The test fails if
+// memory, descriptors, threads, storage or series grow after that, or if more than 1 % of an activity fails.
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { type Outcome, repeat } from "./activity.ts";
+import { changes } from "./changes.ts";
+import { clients, fillLog } from "./clients.ts";
+import { Gateway } from "./gateway.ts";
+import { judge, MEASURES, median } from "./growth.ts";
+import { startUpstream } from "./upstream.ts";
+
+const ROWS = 30;
+const WARM_UP_ROWS = ROWS / 3;
+const SAMPLES_PER_ROW = 5;
+
+function print(label: string, cells: (string | number)[], note = ""): void {
+  const texts = cells.map((cell) => (typeof cell === "number" ? String(Math.round(cell * 10) / 10) : cell));
+  console.log(`${label.padEnd(28)}${texts.map((text) => text.padStart(13)).join("")}  ${note}`.trimEnd());
+}
+
+/** Prints the medians of each period, and returns the samples of each measure after the warm-up. */
+async function watch(gateway: Gateway, minutes: number): Promise<number[][]> {
+  const start = Date.now();
+  const samples: number[][] = MEASURES.map(() => []);
+  print(
+    "minute",
+    MEASURES.map(({ name }) => name),
+  );
+  for (let n = 1; n <= ROWS * SAMPLES_PER_ROW; n++) {
+    const row = n / SAMPLES_PER_ROW;
+    await setTimeout(Math.max(0, start + (minutes * 60_000 * row) / ROWS - Date.now()));
+    if (!gateway.running) throw new Error(`the gateway has ended:\n${gateway.errors.join("\n")}`);
+    for (const [i, measure] of MEASURES.entries()) samples[i]?.push(await measure.read(gateway));
+    if (!Number.isInteger(row)) continue;
+    const medians = samples.map((values) => median(values.slice(-SAMPLES_PER_ROW)));
+    print(((minutes * row) / ROWS).toFixed(1), medians, row <= WARM_UP_ROWS ? "warm-up" : "");
+  }
+  return samples.map((values) => values.slice(WARM_UP_ROWS * SAMPLES_PER_ROW));
+}
+
+/** Prints the results, and returns whether the test has passed. */
+function report(outcomes: Outcome[], samples: number[][]): boolean {
+  let passed = true;
+  console.log();
+  print("activity", ["done", "failed"]);
+  for (const { name, done, failed, lastError } of outcomes) {
+    // Without this check, a gateway that refuses everything would pass.
+    const works = done > 0 && failed <= done / 100;
+    print(name, [done, failed], `${works ? "" : "FAILS "}${lastError ?? ""}`);
+    passed &&= works;
+  }
+  console.log();
+  print("after the warm-up", ["first third", "last third", "may grow by"]);
+  for (const [i, measure] of MEASURES.entries()) {
+    const { first, last, allowed, steady } = judge(measure, samples[i] ?? []);
+    print(measure.name, [first, last, allowed], steady ? "steady" : "GROWS");
+    passed &&= steady;
+  }
+  return passed;
+}
+
+async function soak(binary: string, minutes: number): Promise<boolean> {
+  const folder = mkdtempSync(join(tmpdir(), "dgate-soak-"));
+  const gateway = new Gateway(binary, folder, [(await startUpstream()).url, (await startUpstream()).url]);
+  process.on("exit", () => {
+    gateway.process.kill("SIGKILL");
+    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  });
+  await gateway.ready;
+  await fillLog(gateway);
+  const end = new AbortController();
+  const activities = [...clients(gateway), ...changes(gateway)].map((activity) => repeat(activity, end.signal));
+  const samples = await watch(gateway, minutes);
+  end.abort();
+  const outcomes = await Promise.all(activities);
+  await gateway.stop();
+  return report(outcomes, samples);
+}
+
+const minutes = Number(process.argv[2] ?? 60);
+const binary = process.env.DGATE_BIN;
+if (!binary || !(minutes > 0 && Number.isFinite(minutes))) {
+  console.error("soak: DGATE_BIN must name the binary, and MINUTES must be a positive number");
+  process.exit(2);
+}
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(130));
+process.exit((await soak(resolve(binary), minutes)) ? 0 : 1);
