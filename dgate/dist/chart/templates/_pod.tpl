@@ -1,0 +1,103 @@
+{{- define "dgate.pod" -}}
+{{- $name := include "dgate.name" . -}}
+{{- $cluster := eq .Values.mode "cluster" -}}
+{{- $stateless := eq .Values.mode "stateless" -}}
+{{- $selector := include "dgate.selector" . | fromYaml -}}
+metadata:
+  labels: {{- merge (dict) $selector (.Values.podLabels | default dict) | toYaml | nindent 4 }}
+  annotations:
+    dgate/restart-checksum: {{ include "dgate.restartChecksum" . | quote }}
+    {{- with .Values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  automountServiceAccountToken: false
+  # A Service named dgate would add variables that look like settings, such as DGATE_PORT.
+  enableServiceLinks: false
+  # The last 10 s are for handing over the leadership and closing the storage.
+  terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.timeoutSeconds 10 }}
+  securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
+  {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
+  {{- with get $.Values $key }}{{ dict $key . | toYaml | nindent 2 }}{{ end }}
+  {{- end }}
+  topologySpreadConstraints:
+    {{- with .Values.topologySpreadConstraints }}{{ toYaml . | nindent 4 }}{{ else }}
+    - topologyKey: kubernetes.io/hostname
+      maxSkew: 1
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector: { matchLabels: {{ toJson $selector }} }
+    {{- end }}
+  containers:
+    - name: dgate
+      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      args: [serve, --config, /etc/dgate/dgate.yaml]
+      workingDir: /tmp
+      env:
+        # The variables of the image would override the file.
+        - { name: DGATE_PROXY__LISTEN, value: "{{ include "dgate.host" . }}:8080" }
+        {{- if $stateless }}
+        - { name: DGATE_STORAGE, value: none }
+        {{- else if .Values.storage.existingSecret }}
+        - name: DGATE_SECRET_KEY
+          valueFrom: { secretKeyRef: { name: {{ quote .Values.storage.existingSecret }}, key: key } }
+        {{- end }}
+        {{- with include "dgate.adminSecret" . }}
+        - name: DGATE_ADMIN_KEY
+          valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }
+        {{- end }}
+        {{- with .Values.env }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with .Values.envFrom }}
+      envFrom: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      ports:
+        - { name: http, containerPort: 8080 }
+        {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
+        - { name: https, containerPort: 8443 }
+        {{- end }}
+        {{- if .Values.admin.expose }}
+        - { name: admin, containerPort: 9080 }
+        {{- end }}
+        - { name: status, containerPort: 9081 }
+        {{- if $cluster }}
+        - { name: cluster, containerPort: 9090 }
+        {{- end }}
+      # A node that waits for its cluster is alive, so only the readiness probe asks /readyz.
+      startupProbe:
+        httpGet: { path: /healthz, port: status }
+        periodSeconds: 2
+        timeoutSeconds: 2
+        failureThreshold: 150
+      livenessProbe:
+        httpGet: { path: /healthz, port: status }
+        periodSeconds: 10
+        timeoutSeconds: 5
+      readinessProbe:
+        httpGet: { path: /readyz, port: status }
+        periodSeconds: 3
+        timeoutSeconds: 3
+      terminationMessagePolicy: FallbackToLogsOnError
+      resources: {{- toYaml .Values.resources | nindent 8 }}
+      securityContext: {{- toYaml .Values.securityContext | nindent 8 }}
+      volumeMounts:
+        - { name: config, mountPath: /etc/dgate, readOnly: true }
+        - { name: tmp, mountPath: /tmp }
+        {{- if not $stateless }}
+        - { name: data, mountPath: /var/lib/dgate }
+        {{- end }}
+        {{- with .Values.volumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumes:
+    - name: config
+      projected:
+        sources:
+          - configMap: { name: {{ $name }} }
+          {{- if $cluster }}
+          - secret:
+              name: {{ .Values.cluster.existingSecret | default (print $name (empty .Values.cluster.issuerRef | ternary "-nodes" "-issued")) | quote }}
+              items:
+                - { key: ca.crt, path: cluster/ca.crt }
+                - { key: tls.crt, path: cluster/tls.crt }
+                - { key: tls.key, path: cluster/tls.key }
+          {{- end }}
+    # For backups that commands in the pod write or read.
+    - { name: tmp, emptyDir: {} }
+    {{- with .Values.volumes }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end -}}

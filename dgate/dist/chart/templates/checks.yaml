@@ -1,0 +1,67 @@
+{{- /* Refuses values that contradict each other or the installed release. It creates no object. */ -}}
+{{- $mode := .Values.mode -}}
+{{- $replicas := include "dgate.replicas" . -}}
+{{- $voters := int .Values.cluster.voters -}}
+
+{{- if not (regexMatch "^[a-z]" (include "dgate.name" .)) -}}
+  {{- fail "the name of a Service must start with a letter: set fullnameOverride" -}}
+{{- end -}}
+{{- if and (eq $replicas "autoscaler") (ne $mode "stateless") -}}
+  {{- fail "replicas=autoscaler needs mode=stateless" -}}
+{{- end -}}
+{{- if and (eq $mode "single") (gt (int $replicas) 1) -}}
+  {{- fail "mode=single has one pod: for more replicas, set mode=cluster or mode=stateless" -}}
+{{- end -}}
+{{- if and (eq $mode "cluster") (gt (int $replicas) 0) (lt (int $replicas) $voters) -}}
+  {{- fail (printf "replicas must be at least cluster.voters, which is %d" $voters) -}}
+{{- end -}}
+{{- if and .Values.cluster.existingSecret .Values.cluster.issuerRef -}}
+  {{- fail "cluster.existingSecret and cluster.issuerRef exclude each other: remove one" -}}
+{{- end -}}
+{{- if and .Values.admin.existingSecret (not (include "dgate.adminSecret" .)) -}}
+  {{- fail "admin.existingSecret needs admin.expose=true, and excludes config.admin.auth" -}}
+{{- end -}}
+{{- if hasKey (.Values.files | default dict) "dgate.yaml" -}}
+  {{- fail "files cannot have dgate.yaml: put its content under config" -}}
+{{- end -}}
+{{- if and (eq $mode "stateless") (hasKey .Values.config "storage") -}}
+  {{- fail "config.storage needs mode=single or mode=cluster" -}}
+{{- end -}}
+{{- if and (ne $mode "cluster") (hasKey .Values.config "cluster") -}}
+  {{- fail "config.cluster needs mode=cluster" -}}
+{{- end -}}
+
+{{- range $path, $instead := dict
+  "reload" "remove it"
+  "proxy.listen" "use service.port"
+  "proxy.tls.listen" "use service.tlsPort"
+  "proxy.drain_delay" "use shutdown.drainSeconds"
+  "proxy.shutdown_timeout" "use shutdown.timeoutSeconds"
+  "admin.listen" "use admin.expose"
+  "admin.status_listen" "remove it"
+  "storage.path" "remove it"
+  "cluster.expect" "use cluster.voters"
+  "cluster.tls" "use cluster.existingSecret"
+  "cluster.listen" "remove it"
+  "cluster.seeds" "remove it"
+  "cluster.bootstrap" "remove it"
+-}}
+  {{- $value := $.Values.config -}}
+  {{- range splitList "." $path -}}
+    {{- $value = get ($value | default dict) . -}}
+  {{- end -}}
+  {{- if $value -}}
+    {{- fail (printf "the chart sets config.%s: %s" $path $instead) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "dgate.name" .) -}}
+  {{- $was := dig "metadata" "annotations" "dgate/mode" $mode . -}}
+  {{- $had := dig "metadata" "annotations" "dgate/voters" 0 . | int -}}
+  {{- if ne $was $mode -}}
+    {{- fail (printf "this release has mode=%s, which cannot change: install another release, and restore a backup there" $was) -}}
+  {{- end -}}
+  {{- if and (gt (int $replicas) 0) (lt (int $replicas) $had) -}}
+    {{- fail (printf "the cluster has %d voters: first lower cluster.voters with replicas=%d, wait for the restart, then lower replicas" $had $had) -}}
+  {{- end -}}
+{{- end -}}

@@ -1,0 +1,17 @@
+{{- if .Values.serviceMonitor.enabled -}}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "dgate.name" . }}
+  {{- include "dgate.metadata" . | nindent 2 }}
+    {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: {{- include "dgate.selector" . | nindent 6 }}
+  endpoints:
+    - port: status
+      interval: {{ .Values.serviceMonitor.interval }}
+      # The metrics have their own `namespace`, `service` and `endpoint`, which the operator would rename.
+      honorLabels: true
+{{- end }}

@@ -1,0 +1,54 @@
+{{- $name := include "dgate.name" . -}}
+{{- $replicas := include "dgate.replicas" . -}}
+{{- $stateless := eq .Values.mode "stateless" -}}
+apiVersion: apps/v1
+kind: {{ $stateless | ternary "Deployment" "StatefulSet" }}
+metadata:
+  name: {{ $name }}
+  {{- include "dgate.metadata" . | nindent 2 }}
+  # checks.yaml compares an upgrade with these.
+  annotations:
+    dgate/mode: {{ .Values.mode }}
+    {{- if eq .Values.mode "cluster" }}
+    dgate/voters: {{ quote .Values.cluster.voters }}
+    {{- end }}
+spec:
+  {{- if ne $replicas "autoscaler" }}
+  replicas: {{ $replicas }}
+  {{- end }}
+  selector:
+    matchLabels: {{- include "dgate.selector" . | nindent 6 }}
+  template: {{- include "dgate.pod" . | nindent 4 }}
+  {{- if $stateless }}
+  strategy:
+    rollingUpdate: { maxUnavailable: 0, maxSurge: 25% }
+  {{- else }}
+  serviceName: {{ $name }}-nodes
+  # No node is ready before the cluster has formed. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  # These cannot change, so they have no label with a version.
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: { requests: { storage: {{ .Values.storage.size }} } }
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+  {{- end }}
+{{- if and .Values.disruptionBudget.enabled (ne .Values.mode "single") }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  {{- include "dgate.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  # A pod that does not start must not block the maintenance of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{- include "dgate.selector" . | nindent 6 }}
+{{- end }}

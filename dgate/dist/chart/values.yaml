@@ -1,0 +1,116 @@
+# The manual explains these values in docs/kubernetes.md.
+
+# single:    one gateway with a volume
+# stateless: several gateways without storage, which serve `config.resources`
+# cluster:   several gateways that share one state, each with a volume
+mode: single
+
+# Number of pods. Default: 1 for single, 2 for stateless, `cluster.voters` for cluster.
+# With `autoscaler`, the chart leaves the number of stateless pods to your HorizontalPodAutoscaler.
+replicas: null
+
+image:
+  # Build the image from the Containerfile, and push it to your registry.
+  repository: dgate
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The configuration file. The chart adds the listeners, the storage and the cluster.
+# Pods reload a change, and restart only for settings that need it.
+config:
+  log:
+    format: json
+  proxy:
+    # 0 means one worker for each core of the node, or of the CPU limit.
+    workers: 2
+
+# Files beside the configuration file, such as modules: --set-file 'files.hello\.ts=hello.ts'
+files: {}
+
+# Variables of the container, also for `${NAME}` in `config`.
+env: []
+envFrom: []
+
+service:
+  type: ClusterIP
+  port: 80
+  # Used if `config.proxy.tls` is set.
+  tlsPort: 443
+  # `Local` keeps the addresses of clients, for the types LoadBalancer and NodePort.
+  externalTrafficPolicy: ""
+  annotations: {}
+
+# Listens on IPv6 too, which a Kubernetes cluster without IPv4 needs.
+ipv6: false
+
+admin:
+  # Opens the Admin API to other pods, as the Service NAME-admin. It needs a key then, unless `config.admin.auth` is set.
+  expose: false
+  # A Secret with the entry `key`. Default: the chart generates one.
+  existingSecret: ""
+
+storage:
+  # Kubernetes does not allow changes of these two after the installation.
+  size: 2Gi
+  className: ""
+  # A Secret whose entry `key` encrypts sensitive fields. Default: each volume has its own key.
+  existingSecret: ""
+
+cluster:
+  # Number of voters. Further pods are learners.
+  voters: 3
+  # The certificate of the nodes. Default: the chart generates one, which is valid for ten years.
+  # A Secret with `ca.crt`, `tls.crt` and `tls.key`, for the name NAME-nodes.NAMESPACE.svc:
+  existingSecret: ""
+  # Or an issuer of cert-manager, such as `{name: dgate-ca}`. Each of its certificates can join the cluster.
+  issuerRef: {}
+
+shutdown:
+  # Time for which a stopping pod accepts connections, until Services and load balancers have removed it.
+  drainSeconds: 5
+  # Time for requests in flight after that.
+  timeoutSeconds: 20
+
+# For the modes stateless and cluster: evictions take one pod at a time.
+disruptionBudget:
+  enabled: true
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+resources:
+  requests: { cpu: 250m, memory: 128Mi }
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }
+
+# NAME, the name of the objects. Default: the release, with `-dgate` unless it contains `dgate`.
+fullnameOverride: ""
+
+# These go into the pod as they are.
+podAnnotations: {}
+podLabels: {}
+volumes: []
+volumeMounts: []
+serviceAccountName: ""
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# Default: different nodes, if possible.
+topologySpreadConstraints: []

@@ -1,0 +1,160 @@
+// Stands in for the scheduler, the kubelet and the DNS of Kubernetes: runs the pods that the controllers create, keeps
+// their files current, probes them, and reports their status. It restarts nothing, because no pod may fail.
+
+import { chmodSync, chownSync, existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { image, start } from "./container.js";
+import { api } from "./kubernetes.js";
+import { work, zones } from "./world.js";
+
+/** The pods by their uid, each with its latest `object` and its `container`. */
+export const pods = new Map();
+
+/** What has gone wrong with pods. */
+export const failures = [];
+
+/** The latest lists of the API server. */
+const lists = {};
+const find = (kind, namespace, name) =>
+  lists[kind].find(({ metadata }) => metadata.namespace === namespace && metadata.name === name);
+const decode = (text) => Buffer.from(text, "base64").toString();
+
+/** The endpoints of a Service that get traffic, and are in DNS. */
+export function endpoints(namespace, service) {
+  return lists.endpointslices
+    .filter(({ metadata }) => metadata.namespace === namespace)
+    .filter(({ metadata }) => metadata.labels["kubernetes.io/service-name"] === service)
+    .flatMap((slice) => slice.endpoints ?? [])
+    .filter((endpoint) => endpoint.conditions.ready);
+}
+
+function files(namespace, { configMap, secret }) {
+  if (configMap) return Object.entries(find("configmaps", namespace, configMap.name).data);
+  const { data } = find("secrets", namespace, secret.name);
+  return secret.items.map(({ key, path }) => [path, decode(data[key])]);
+}
+
+/** Replaces all files at once as the kubelet does: they are links through `..data`, which is a link too. */
+function project(pod, folder, entries) {
+  if (pod.files === JSON.stringify(entries)) return;
+  pod.files = JSON.stringify(entries);
+  const [old, version] = [pod.version, `..${Date.now()}`];
+  for (const [path, text] of entries) {
+    mkdirSync(dirname(join(folder, version, path)), { recursive: true });
+    writeFileSync(join(folder, version, path), text);
+  }
+  symlinkSync(version, join(folder, "..data_tmp"));
+  renameSync(join(folder, "..data_tmp"), join(folder, "..data"));
+  for (const name of entries.map(([path]) => path.split("/")[0])) {
+    if (!existsSync(join(folder, name))) symlinkSync(`..data/${name}`, join(folder, name));
+  }
+  if (old) rmSync(join(folder, old), { recursive: true });
+  pod.version = version;
+}
+
+/** Returns the folder of a volume. It belongs to root, and to the `fsGroup` of the pod. */
+function prepare(pod, { name, projected, persistentVolumeClaim }) {
+  const { metadata, spec } = pod.object;
+  const claim = persistentVolumeClaim && find("claims", metadata.namespace, persistentVolumeClaim.claimName);
+  const folder = join(work, "volumes", claim ? claim.metadata.uid : `${metadata.uid}-${name}`);
+  if (mkdirSync(folder, { recursive: true })) {
+    chownSync(folder, 0, spec.securityContext.fsGroup);
+    chmodSync(folder, 0o2775);
+  }
+  const entries = projected?.sources.flatMap((source) => files(metadata.namespace, source));
+  if (entries) project(pod, folder, entries);
+  return folder;
+}
+
+function launch(pod) {
+  const { metadata, spec } = pod.object;
+  const [{ args, env, volumeMounts, workingDir }] = spec.containers;
+  const secret = ({ name, key }) => decode(find("secrets", metadata.namespace, name).data[key]);
+  const volume = (name) => spec.volumes.find((volume) => volume.name === name);
+  return start({
+    hostname: spec.hostname ?? metadata.name,
+    command: [...image.entrypoint, ...args],
+    env: Object.fromEntries(env.map(({ name, value, valueFrom }) => [name, value ?? secret(valueFrom.secretKeyRef)])),
+    mounts: volumeMounts.map((at) => ({ ...at, source: prepare(pod, volume(at.name)), target: at.mountPath })),
+    search: [`${metadata.namespace}.svc.cluster.local`, "svc.cluster.local", "cluster.local"],
+    user: `${spec.securityContext.runAsUser}:${spec.securityContext.runAsGroup}`,
+    cwd: workingDir,
+  });
+}
+
+async function probe({ object, container }, kind) {
+  const [{ ports, [kind]: probe }] = object.spec.containers;
+  const { containerPort } = ports.find(({ name }) => name === probe.httpGet.port);
+  const response = await container.get(probe.httpGet.path, containerPort).catch(() => ({}));
+  return response.status === 200;
+}
+
+async function sync(pod) {
+  const { metadata, spec, status } = pod.object;
+  const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`;
+  if (metadata.deletionTimestamp) {
+    const code = await pod.container?.stop(metadata.deletionGracePeriodSeconds);
+    if (code !== 0 && pod.container) failures.push(`${metadata.name} has stopped with code ${code}`);
+    return api(`${path}?gracePeriodSeconds=0`, "DELETE", { preconditions: { uid: metadata.uid } });
+  }
+  if (!spec.nodeName) {
+    const names = spec.volumes.flatMap((volume) => volume.persistentVolumeClaim?.claimName ?? []);
+    const claims = names.map((name) => find("claims", metadata.namespace, name));
+    if (claims.some((claim) => !claim || claim.metadata.deletionTimestamp)) return;
+    return api(`${path}/binding`, "POST", { metadata: { name: metadata.name }, target: { name: "node" } });
+  }
+  pod.container ??= await launch(pod);
+  if (pod.container.code !== undefined) throw new Error(`has ended with code ${pod.container.code}`);
+  for (const volume of spec.volumes) prepare(pod, volume);
+  pod.started ||= await probe(pod, "startupProbe");
+  if (pod.started && !(await probe(pod, "livenessProbe"))) throw new Error("has failed its liveness probe");
+  const ready = pod.started && (await probe(pod, "readinessProbe")) ? "True" : "False";
+  if (status.conditions?.find(({ type }) => type === "Ready")?.status === ready) return;
+  const conditions = [{ type: "Ready", status: ready, lastTransitionTime: new Date().toISOString() }];
+  const { address } = pod.container;
+  await api(`${path}/status`, "PATCH", {
+    metadata: { resourceVersion: metadata.resourceVersion },
+    status: { phase: "Running", podIP: address, podIPs: [{ ip: address }], conditions },
+  });
+}
+
+async function refresh() {
+  const items = async (path) => (await api(path)).items;
+  // The pods come first, so that the other lists have all that they refer to.
+  const objects = await items("/api/v1/pods");
+  [lists.configmaps, lists.secrets, lists.claims, lists.endpointslices] = await Promise.all([
+    items("/api/v1/configmaps"),
+    items("/api/v1/secrets?labelSelector=owner!=helm"),
+    items("/api/v1/persistentvolumeclaims"),
+    items("/apis/discovery.k8s.io/v1/endpointslices"),
+  ]);
+  for (const uid of pods.keys()) if (!objects.some(({ metadata }) => metadata.uid === uid)) pods.delete(uid);
+  for (const object of objects) {
+    const pod = Object.assign(pods.get(object.metadata.uid) ?? {}, { object });
+    pods.set(object.metadata.uid, pod);
+    pod.syncing ??= sync(pod).then(
+      () => delete pod.syncing,
+      // These two mean that the list was outdated.
+      (error) =>
+        [404, 409].includes(error.status) ? delete pod.syncing : failures.push(`${object.metadata.name}: ${error}`),
+    );
+  }
+}
+
+/** Returns the function that stops it. */
+export async function startKubelet() {
+  await refresh();
+  zones.push((name) => {
+    const [, service, namespace] = name.match(/^([^.]+)\.([^.]+)\.svc\.cluster\.local$/) ?? [];
+    return service ? endpoints(namespace, service).flatMap((endpoint) => endpoint.addresses) : [];
+  });
+  let running = true;
+  const loop = (async () => {
+    for (; running; await setTimeout(250)) await refresh();
+  })();
+  return () => {
+    running = false;
+    return loop;
+  };
+}
