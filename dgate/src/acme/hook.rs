@@ -1,6 +1,7 @@
 //! Calls `dns_hook`, which sets and removes the DNS record that proves control of a name.
 
 use super::Acme;
+use super::children;
 use super::failure::Failure;
 use super::settings::Hook;
 use crate::resource::Key;
@@ -125,8 +126,8 @@ async fn run(path: &Path, arguments: [&str; 3]) -> Result<(), String> {
         command.env_remove(name);
     }
     let failed = |error: std::io::Error| format!("cannot run {}: {error}", path.display());
-    let mut child = command.spawn().map_err(failed)?;
-    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    let (mut child, id) = children::spawn(&mut command).map_err(failed)?;
+    let mut group = Group(id);
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let status = {
@@ -134,9 +135,9 @@ async fn run(path: &Path, arguments: [&str; 3]) -> Result<(), String> {
             tokio::join!(tail(stdout, &mut output), tail(stderr, &mut errors))
         });
         tokio::select! {
-            _ = &mut read => child.wait().await,
+            _ = &mut read => children::ended(&mut child).await,
             // A process that it has left in the background may keep the pipes open.
-            status = child.wait() => {
+            status = children::ended(&mut child) => {
                 let _ = timeout(Duration::from_millis(200), read).await;
                 status
             }

@@ -9,6 +9,7 @@
 
 mod authority;
 mod challenges;
+mod children;
 mod failure;
 mod hook;
 mod local;
@@ -22,6 +23,7 @@ mod supervisor;
 mod transport;
 
 pub(crate) use challenges::{ALPN, PATH};
+pub(crate) use children::reap_child;
 pub(crate) use names::is_loopback;
 pub(crate) use settings::Settings;
 pub(crate) use status::Status;

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::sync::Arc;
 use std::time::Duration;
 use tower_service::Service;
 
@@ -29,17 +30,33 @@ const MAX_PER_IP: u32 = 256;
 #[cfg(target_os = "linux")]
 const UNREAD: Duration = Duration::from_secs(60);
 
+/// The certificate for new connections. `None` without TLS.
+#[derive(Default)]
+pub(super) struct Certificate(parking_lot::Mutex<Option<TlsConfig>>);
+
+impl Certificate {
+    pub(super) fn new(tls: Option<TlsConfig>) -> Self {
+        let certificate = Self::default();
+        certificate.set(tls);
+        certificate
+    }
+
+    pub(super) fn set(&self, tls: Option<TlsConfig>) {
+        #[cfg(feature = "tls")]
+        let tls = tls.map(|config| {
+            let mut config = (*config).clone();
+            // The other settings are those of the proxy. rustls rejects a client that offers only other protocols.
+            config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+            TlsConfig::new(config)
+        });
+        *self.0.lock() = tls;
+    }
+}
+
 /// Serves connections until the future is dropped. Open connections then finish their responses and close.
-pub(super) async fn serve(listener: Listener, tls: Option<TlsConfig>, app: Router) {
-    #[cfg(feature = "tls")]
-    let tls = tls.map(|config| {
-        let mut config = (*config).clone();
-        // The other settings are those of the proxy. rustls rejects a client that offers only other protocols.
-        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        TlsConfig::new(config)
-    });
+pub(super) async fn serve(listener: Listener, tls: Arc<Certificate>, app: Router) {
     let bounds = Bounds::new(Some(MAX), Some(MAX_PER_IP));
-    let each = move |accepted| connection(accepted, tls.clone(), app.clone());
+    let each = move |accepted| connection(accepted, tls.0.lock().clone(), app.clone());
     listener.serve(bounds, each).await;
 }
 

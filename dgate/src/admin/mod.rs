@@ -15,12 +15,15 @@ mod logs;
 pub(crate) mod messages;
 mod metrics;
 mod openapi;
+mod pollers;
 mod problem;
 mod query;
 mod rest;
-mod rollout_metrics;
 mod router;
 mod running;
+mod status;
+#[cfg(feature = "cli")]
+mod status_listener;
 
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::Endpoint;
@@ -31,6 +34,9 @@ pub use logs::LogLayer;
 pub use logs::LogRing;
 pub use metrics::Metrics;
 pub use running::Running;
+pub(crate) use status::Status;
+#[cfg(feature = "cli")]
+pub(crate) use status_listener::StatusListener;
 
 use crate::config::{AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, ConfigError, ListenAddr};
 use crate::gateway::{DGate, StartError};
@@ -43,7 +49,7 @@ use router::router;
 use running::warn;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 
 /// The start of all paths, except those for monitoring and the OpenAPI document.
@@ -183,7 +189,7 @@ impl Admin {
     /// The address is invalid, cannot be bound, or is not a loopback address although there is no authentication. Or a
     /// file cannot be read.
     pub async fn start(self, gateway: &DGate) -> Result<Running, StartError> {
-        self.start_on(gateway, None).await
+        self.start_on(gateway, None, Arc::default()).await
     }
 
     /// Starts the Admin API, on an existing listener if there is one.
@@ -191,6 +197,7 @@ impl Admin {
         self,
         gateway: &DGate,
         listener: Option<Listener>,
+        status: Arc<Status>,
     ) -> Result<Running, StartError> {
         let what = format!("Admin API on {}", self.address);
         let invalid = |text: String| StartError::Io {
@@ -218,24 +225,27 @@ impl Admin {
         warn(&policy.config, address);
         // Starts the metrics with the gateway, not with its first request.
         dgate_core::metrics::since();
-        let status = Arc::new(Status::default());
         let policy = Arc::new(ArcSwap::from_pointee(policy));
         let (open, closed) = watch::channel(());
         status.held.store(self.held, Relaxed);
         let shared = Shared {
             gateway: gateway.clone(),
             status: status.clone(),
+            is_public: false,
             policy: policy.clone(),
             refusals: Arc::default(),
             metrics: Metrics::install(),
             logs: self.logs.unwrap_or_default(),
             closed,
         };
-        let task = tokio::spawn(listener::serve(listener, tls, router(shared)));
+        let tls = Arc::new(listener::Certificate::new(tls));
+        let task = tokio::spawn(listener::serve(listener, tls.clone(), router(shared)));
         Ok(Running {
             address,
             status,
             policy,
+            #[cfg(feature = "cli")]
+            tls: (tls, self.config, self.source),
             task,
             _open: open,
         })
@@ -267,18 +277,12 @@ fn keys(_: &AdminTlsConfig) -> Result<TlsConfig, dgate_core::BoxError> {
 /// Returns an error once the Admin API is closed.
 type Closed = watch::Receiver<()>;
 
-#[derive(Default)]
-struct Status {
-    draining: AtomicBool,
-    /// The proxy holds all requests, because it has nothing to serve yet.
-    held: AtomicBool,
-    reload: parking_lot::Mutex<Option<String>>,
-}
-
 #[derive(Clone)]
 struct Shared {
     gateway: DGate,
     status: Arc<Status>,
+    /// Whether this is the status listener, which anybody can ask.
+    is_public: bool,
     policy: Arc<ArcSwap<Policy>>,
     refusals: Arc<audit::Refusals>,
     metrics: Metrics,

@@ -96,7 +96,10 @@ async fn serve(
             false => handler(state, req, rules).await.into_response(),
         }
     };
-    access::authenticated(&shared, peer, rules.access, dry_run, req, next).await
+    let poll = shared.status.poll_in(&req, peer);
+    let response = access::authenticated(&shared, peer, rules.access, dry_run, req, next).await;
+    poll(response.status());
+    response
 }
 
 /// Rejects invalid writes and large bodies, and adds the revision to all responses.

@@ -8,7 +8,6 @@ use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -17,6 +16,13 @@ pub struct Running {
     pub(super) address: SocketAddr,
     pub(super) status: Arc<Status>,
     pub(super) policy: Arc<ArcSwap<Policy>>,
+    /// The certificate, with the configuration that names its files and the file of that configuration.
+    #[cfg(feature = "cli")]
+    pub(super) tls: (
+        Arc<super::listener::Certificate>,
+        AdminConfig,
+        Option<std::path::PathBuf>,
+    ),
     pub(super) task: JoinHandle<()>,
     /// Ends endless responses, such as log streams, when it is dropped.
     pub(super) _open: watch::Sender<()>,
@@ -30,12 +36,13 @@ impl Running {
 
     /// Makes `/readyz` report that the gateway is shutting down.
     pub fn set_draining(&self) {
-        self.status.draining.store(true, Relaxed);
+        self.status.set_draining();
     }
 
     /// Makes `/readyz` report that the proxy has begun to answer.
     #[cfg(all(feature = "cli", feature = "js"))]
     pub(crate) fn release(&self) {
+        use std::sync::atomic::Ordering::Relaxed;
         self.status.held.store(false, Relaxed);
     }
 
@@ -75,14 +82,15 @@ impl Running {
 
     /// Sets the result of the last reload of the configuration file for `/readyz`.
     pub fn set_reload(&self, result: Result<(), String>) {
-        *self.status.reload.lock() = result.err();
+        self.status.set_reload(result);
     }
 
-    /// A function with which another thread reports an error like [`Self::set_reload`].
-    #[cfg(feature = "cluster")]
-    pub(crate) fn reload_failure(&self) -> impl Fn(String) + Send + Sync + use<> {
-        let status = self.status.clone();
-        move |error| *status.reload.lock() = Some(error)
+    /// Reads the files of `admin.tls` again. The function makes new connections use them.
+    #[cfg(feature = "cli")]
+    pub(crate) fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {
+        let (current, config, source) = &self.tls;
+        let new = super::certificate(config, source.as_deref())?;
+        Ok(move || current.set(new))
     }
 }
 

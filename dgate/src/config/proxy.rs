@@ -62,7 +62,8 @@ pub struct ProxyConfig {
     /// all clients that poll `/readyz` have seen that, and 10s at most.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_delay: Option<Duration>,
-    /// Maximum time for requests in flight during a shutdown.
+    /// Maximum time for requests in flight during a shutdown. The default includes `drain_delay`; any other value
+    /// starts after it.
     pub shutdown_timeout: Duration,
     /// Headers for every response. They replace those of the upstream, but `Set-Cookie`, `Vary`, `Link` and
     /// `Server-Timing` are added to them.
@@ -95,6 +96,9 @@ fn headers_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl ProxyConfig {
+    /// The default of `shutdown_timeout`. Kubernetes sends SIGKILL after 30 s, and the storage and the log need time too.
+    pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+
     pub(crate) fn acme(&self) -> Option<&AcmeConfig> {
         self.tls.as_ref()?.acme.as_ref()
     }
@@ -116,8 +120,7 @@ impl Default for ProxyConfig {
             geoip_file: Vec::new(),
             limits: LimitsConfig::default(),
             drain_delay: None,
-            // The time that Kubernetes allows between SIGTERM and SIGKILL.
-            shutdown_timeout: Duration::from_secs(30),
+            shutdown_timeout: Self::SHUTDOWN_TIMEOUT,
             response_headers: BTreeMap::new(),
             placeholders: false,
         }

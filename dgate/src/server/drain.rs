@@ -151,6 +151,13 @@ impl Drain {
     }
 }
 
+impl super::Server {
+    /// The switch of this server, with which another task can end its shutdown early.
+    pub(crate) fn drain(&self) -> Drain {
+        self.drain.clone()
+    }
+}
+
 impl Default for Drain {
     fn default() -> Self {
         Self::new()

@@ -56,6 +56,9 @@ pub(super) enum ConfigFile {
     Searched,
     /// One of the others, with other defaults for the fields at some JSON pointers.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
+    /// A file that is read already.
+    #[cfg(feature = "cli")]
+    Read(Box<Loaded>),
 }
 
 impl ConfigFile {
@@ -67,6 +70,18 @@ impl ConfigFile {
             Self::WithDefaults(path, defaults) => {
                 config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
             }
+            #[cfg(feature = "cli")]
+            Self::Read(loaded) => Ok((**loaded).clone()),
+        }
+    }
+
+    /// The same file without a search, if the search has found it at `source`.
+    #[cfg(feature = "cli")]
+    pub(super) fn at(self, source: Option<PathBuf>) -> Self {
+        match (self, source) {
+            (Self::Searched, Some(source)) => Self::Named(source),
+            (Self::WithDefaults(None, defaults), source) => Self::WithDefaults(source, defaults),
+            (other, _) => other,
         }
     }
 }

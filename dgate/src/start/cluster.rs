@@ -1,7 +1,7 @@
 //! Makes a starting gateway a node of its cluster.
 
 use super::builder::ConfigFile;
-use crate::admin::Running;
+use crate::admin::Status;
 use crate::cluster::{Cluster, Node};
 use crate::config::{Config, Loaded};
 use crate::gateway::{DGate, Declared, StartError, take_declared};
@@ -45,15 +45,14 @@ pub(super) fn declare_in_cluster(
     gateway: DGate,
     file: Option<ConfigFile>,
     pending: Pending,
-    admin: Option<&Running>,
+    status: Arc<Status>,
 ) {
-    let report = Arc::new(admin.map(Running::reload_failure));
     let start = move |is_again: bool| {
-        let (gateway, file, pending, report) = (
+        let (gateway, file, pending, status) = (
             gateway.clone(),
             file.clone(),
             pending.clone(),
-            report.clone(),
+            status.clone(),
         );
         std::thread::spawn(move || {
             if is_again {
@@ -65,9 +64,7 @@ pub(super) fn declare_in_cluster(
             };
             if let Err(error) = declare(&gateway, &cluster, &pending) {
                 tracing::error!(%error, "the cluster rejects the resources of the configuration file");
-                if let Some(report) = &*report {
-                    report(error.to_string());
-                }
+                status.set_reload(Err(error.to_string()));
             }
             cluster.file_is_done();
         });

@@ -15,19 +15,26 @@ pub(crate) mod listeners;
 pub(crate) mod logging;
 #[cfg(feature = "cli")]
 mod notify;
+#[cfg(feature = "cli")]
+mod orphans;
 #[cfg(feature = "tls")]
 mod random;
 #[cfg(feature = "cli")]
 pub(crate) mod reload;
 #[cfg(feature = "cli")]
 pub(crate) mod reload_socket;
+#[cfg(feature = "cli")]
+mod reloader;
 mod route_match;
 #[cfg(feature = "cli")]
 mod run;
 mod serve;
+mod shutdown;
 pub(crate) mod signals;
 #[cfg(feature = "cli")]
 mod site;
+#[cfg(feature = "cli")]
+mod watch;
 
 pub use builder::Builder;
 pub use route_match::RouteMatch;

@@ -5,25 +5,29 @@ use super::certificates::Automatic;
 #[cfg(feature = "cluster")]
 use super::cluster::{Pending, declare_in_cluster, start_cluster};
 use super::listeners::listeners;
-use super::reload::reload;
-use super::reload_socket::{Outcome, ReloadSocket};
+use super::reload_socket::ReloadSocket;
+use super::reloader::{Reloader, watch_of};
+use super::shutdown::Shutdown;
 use super::signals::Signals;
 use super::site::{self, Site};
-use super::{Builder, cautions, control_runtime, demo, in_thread, logging, notify};
+use super::watch::Watch;
+use super::{Builder, cautions, control_runtime, demo, in_thread, logging, notify, orphans};
 use crate::acme;
-use crate::admin::{Admin, LogRing};
+use crate::admin::{Admin, LogRing, Status, StatusListener};
 use crate::config::{Config, Files, Limit, Loaded, Node};
-use crate::control::Ledger;
 use crate::gateway::{Declared, StartError, apply_bundle};
+use crate::server::acceptor::{Address, Listener};
 use crate::server::{Inherited, Listen, Server};
 use sd_notify::NotifyState;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
 impl Builder {
     /// Does everything that `dgate serve` does: listeners, certificates, Admin API, storage, cluster and log. SIGHUP
-    /// reloads the file. SIGTERM and SIGINT start a graceful shutdown, and so does dropping the future.
+    /// reloads the file. SIGTERM and SIGINT start a graceful shutdown, and so does dropping the future. A further
+    /// SIGINT ends it at once. As process 1, it also reaps all child processes that have ended.
     ///
     /// Without a configuration, only the program's listeners and Admin API are opened, or else 127.0.0.1:8080.
     ///
@@ -41,9 +45,20 @@ impl Builder {
         let run = move || {
             let site = self.take_site()?;
             let file = self.file.clone();
+            let began = SystemTime::now();
             let loaded = self.take_config()?.unwrap_or_else(|| self.default_config());
-            let (_log, lines) = logging::init(&loaded.config.log)?;
-            control_runtime()?.block_on(self.run_until_stopped(loaded, file, site, lines, dropped))
+            let (log, lines) = logging::init(&loaded.config.log)?;
+            crate::server::raise_descriptor_limit();
+            let watch = file.as_ref().and_then(|_| watch_of(&loaded, began));
+            let runtime = control_runtime()?;
+            let result =
+                runtime.block_on(self.run_until_stopped(loaded, file, watch, site, lines, dropped));
+            runtime.shutdown_timeout(BLOCKED);
+            match result {
+                Ok(Some(deadline)) => flush_until(log, deadline),
+                _ => drop(log),
+            }
+            result.map(drop)
         };
         in_thread("dgate-run", run).await?
     }
@@ -98,17 +113,20 @@ impl Builder {
         }
     }
 
+    /// Returns the time by which the process should have ended, if there is one.
     async fn run_until_stopped(
         mut self,
         mut loaded: Loaded,
         file: Option<ConfigFile>,
+        watch: Option<Watch>,
         site: Option<Site>,
         lines: LogRing,
         mut dropped: oneshot::Receiver<()>,
-    ) -> Result<(), StartError> {
+    ) -> Result<Option<Instant>, StartError> {
         let (own_listeners, own_admin) = (self.own_listeners()?, self.admin.take());
         let (is_demo, admin_is_own) = (self.demo, own_admin.is_some());
         let mut signals = Signals::new().map_err(StartError::io("signal handlers"))?;
+        orphans::reap().map_err(StartError::io("signal handlers"))?;
         if is_demo && loaded.config.storage.take().is_some() && loaded.source.is_some() {
             // The echo upstream ends with this process, so its resources are not stored.
             tracing::warn!(
@@ -138,6 +156,13 @@ impl Builder {
         {
             tracing::warn!("{warning}");
         }
+        let mut inherited = Inherited::of_process();
+        // The previous process may still use the port. This one must not answer in its place, and tries again later.
+        let status_address = config.admin.status_listen.map(|a| Address::Tcp(a.get()));
+        let status_listener = (status_address.as_ref())
+            .filter(|address| inherited.unused().all(|other| other != *address))
+            .and_then(|address| Listener::bind(address).ok())
+            .map(StatusListener::start);
         // Opening the storage may wait for another process. Signals still work in the meantime.
         let gateway = tokio::select! {
             built = self.loaded(loaded).build_in_thread() => built?,
@@ -168,7 +193,18 @@ impl Builder {
         // Everything that can fail runs before the first connection is accepted.
         let mut listen = listeners(&config, &base, source.as_deref())?;
         listen.extend(own_listeners);
-        let mut inherited = Inherited::of_process();
+        let status_listener = match (status_listener, &status_address) {
+            (None, Some(address)) => {
+                let listener = inherited
+                    .take(address)
+                    .unwrap_or_else(|| Listener::bind(address));
+                let what = format!("admin.status_listen on {address}");
+                Some(StatusListener::start(
+                    listener.map_err(StartError::io(what))?,
+                ))
+            }
+            (open, _) => open,
+        };
         let admin = own_admin.or_else(|| {
             let address = config.admin.listen.get()?;
             Some(Admin::configured(
@@ -180,7 +216,7 @@ impl Builder {
         });
         let admin = match admin {
             Some(admin) => {
-                let admin = admin.logs_by_default(lines);
+                let admin = admin.logs_by_default(lines.clone());
                 admin.check()?;
                 let listener = admin.bind(&mut inherited)?;
                 Some((admin, listener))
@@ -192,17 +228,30 @@ impl Builder {
         let cluster = start_cluster(&gateway, &config, &base).await?;
         let scheme = |one: &Listen| if one.tls.is_some() { "https" } else { "http" };
         let schemes: Vec<_> = listen.iter().map(scheme).collect();
+        let unused = inherited.unused().count();
         let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
+        let is_activated = unused - inherited.unused().count() == schemes.len();
         // After the ports are open, because the authority connects to them. Before the first handshake.
         let mut automatic = Automatic::default();
         automatic.configure(&gateway, of_acme).await?;
         server.release();
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
+        let status = Arc::<Status>::default();
+        if let Some(conflict) = gateway.control().conflict() {
+            status.set_reload(Err(conflict.clone()));
+        }
         let admin = match admin {
-            Some((admin, listener)) => Some(admin.start_on(&gateway, Some(listener)).await?),
+            Some((admin, listener)) => Some(
+                admin
+                    .start_on(&gateway, Some(listener), status.clone())
+                    .await?,
+            ),
             None => None,
         };
+        if let Some(listener) = &status_listener {
+            listener.report(&gateway, status.clone(), lines)?;
+        }
         let reloads = ReloadSocket::open();
         cautions::warn_of_missing_certificate(&config, &gateway.control().state());
         for (address, scheme) in server.bound().iter().zip(schemes) {
@@ -217,9 +266,6 @@ impl Builder {
                 "clients of an inherited listener get no response: its address is neither in proxy.listen nor in admin.listen"
             );
         }
-        if let (Some(admin), Some(conflict)) = (&admin, gateway.control().conflict()) {
-            admin.set_reload(Err(conflict.clone()));
-        }
         notify::tell(&[NotifyState::Ready]);
         #[cfg(feature = "cluster")]
         if let Some(cluster) = &cluster {
@@ -228,112 +274,70 @@ impl Builder {
                 gateway.clone(),
                 file.clone(),
                 pending.clone(),
-                admin.as_ref(),
+                status.clone(),
             );
         }
-        loop {
+        let mut reloader = Reloader {
+            file,
+            source,
+            base,
+            is_demo,
+            started: &config,
+            gateway: &gateway,
+            server: &server,
+            admin: admin.as_ref().filter(|_| !admin_is_own),
+            status: &status,
+            automatic,
+            #[cfg(feature = "cluster")]
+            pending,
+            watch,
+            drain_delay: config.proxy.drain_delay.map(Into::into),
+        };
+        let delay = loop {
             let asker = tokio::select! {
-                _ = signals.term.recv() => break,
-                _ = signals.int.recv() => break,
-                _ = &mut dropped => break,
+                _ = signals.term.recv() => break reloader.drain_delay,
+                _ = signals.int.recv() => break reloader.drain_delay,
+                _ = &mut dropped => break Some(Duration::ZERO),
                 _ = signals.hangup.recv() => None,
+                () = reloader.changed() => None,
                 asker = reloads.asked() => Some(asker),
             };
-            let outcome = if let Some(file) = &file {
-                // The file must not replace the authentication that the program has set.
-                let of_file = admin.as_ref().filter(|_| !admin_is_own);
-                let result = {
-                    #[cfg(feature = "cluster")]
-                    let mut pending = pending.lock();
-                    let result = notify::while_reloading(|| {
-                        reload(file, is_demo, &config, &gateway, &server, of_file)
-                    });
-                    #[cfg(feature = "cluster")]
-                    pending.take_if(|_| result.is_ok());
-                    result
-                };
-                let result = match result {
-                    Ok((waiting, of_acme)) => automatic
-                        .configure(&gateway, of_acme)
-                        .await
-                        .map(|()| waiting),
-                    Err(error) => Err(error),
-                };
-                let outcome = Outcome::of(&result);
-                if let Some(admin) = &admin {
-                    admin.set_reload(result.map(drop).map_err(|e| e.to_string()));
-                }
-                outcome
-            } else {
-                tracing::warn!("SIGHUP is ignored, because the configuration is not from a file");
-                Outcome::Failed("the configuration is not from a file".to_owned())
-            };
+            let outcome = reloader.reload().await;
             if let Some(asker) = asker {
                 asker.answer(&outcome).await;
             }
-        }
-        drop((reloads, automatic));
-        notify::tell(&[NotifyState::Stopping]);
-        let limit = gateway.settings().shutdown_timeout;
-        tracing::info!(connections = server.connections(), ?limit, "draining");
-        #[cfg(feature = "js")]
-        let runs = tokio::time::timeout(limit, gateway.control().end_schedules());
-        if let Some(admin) = &admin {
-            admin.set_draining();
-        }
-        #[cfg(feature = "cluster")]
-        if let Some(cluster) = &cluster {
-            cluster.hand_over().await;
-        }
-        let ledger = gateway.control().ledger();
-        let mut drained = std::pin::pin!(async {
-            server.shutdown(limit).await;
-            #[cfg(feature = "js")]
-            if runs.await.is_err() {
-                tracing::warn!("scheduled runs are cut off by `proxy.shutdown_timeout`");
-            }
-        });
-        let successor = tokio::select! {
-            () = &mut drained => false,
-            () = wanted(ledger) => true,
         };
-        // The Admin API ends after the proxy, so that `/readyz` returns 503 during the shutdown, unless another process
-        // needs its port.
-        if let Some(admin) = admin {
-            admin.end().await;
-        }
-        // After the last request, which may write documents.
-        #[cfg(feature = "cluster")]
-        if let Some(cluster) = cluster {
-            cluster.end().await;
-        }
-        if let Err(error) = ledger.close() {
-            tracing::error!(%error, "cannot close the storage properly");
-        }
-        if successor {
-            tracing::info!("released the storage for the next process");
-            drained.await;
-        }
-        tracing::info!("stopped");
-        Ok(())
+        drop((reloads, reloader));
+        notify::tell(&[NotifyState::Stopping]);
+        let shutdown = Shutdown {
+            gateway,
+            server,
+            // Inherited listeners stay open for the next process, which starts only after this one.
+            delay: delay.or(is_activated.then_some(Duration::ZERO)),
+            status,
+            admin,
+            status_listener,
+            #[cfg(feature = "cluster")]
+            cluster,
+        };
+        Ok(shutdown.run(&mut signals.int).await)
     }
 }
 
-/// How long requests in flight may still use the storage while another process waits for it. That process cannot serve
-/// without the storage, and an event stream may stay open until `proxy.shutdown_timeout`.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long the end waits for threads that block, for example in a name lookup.
+const BLOCKED: Duration = Duration::from_millis(500);
 
-/// Returns after another process has waited for the storage for [`GRACE`].
-async fn wanted(ledger: &Ledger) {
-    while !ledger.is_wanted() {
-        tokio::time::sleep(GRACE / 10).await;
-    }
-    tokio::time::sleep(GRACE).await;
+/// Writes the rest of the log, unless its reader is too slow for that.
+fn flush_until(log: logging::Guard, deadline: Instant) {
+    let (flushing, done) = mpsc::channel::<()>();
+    let thread = std::thread::Builder::new().name("dgate-flush".to_owned());
+    let _ = thread.spawn(move || drop((log, flushing)));
+    let _ = done.recv_timeout(deadline.saturating_duration_since(Instant::now()));
 }
 
-fn left() -> Result<(), StartError> {
+fn left() -> Result<Option<Instant>, StartError> {
     tracing::info!("stopped before the start was complete");
-    Ok(())
+    Ok(None)
 }
 
 /// Warns if a new process would give up before this one has released the storage, because then no process would run.

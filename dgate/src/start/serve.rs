@@ -1,12 +1,14 @@
 //! Serves a gateway at the addresses of a program, without the listeners of a configuration.
 
+use super::shutdown::Shutdown;
 use super::{Builder, signals};
 use crate::config::{Config, ListenAddr};
 use crate::gateway::StartError;
 use crate::server::{Inherited, Server};
 
 impl Builder {
-    /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish.
+    /// Builds, listens and serves until SIGTERM or SIGINT, then lets requests in flight finish. A further SIGINT ends
+    /// them at once.
     ///
     /// The listeners of the configuration stay closed, and the log names them. `run` opens them.
     ///
@@ -23,13 +25,16 @@ impl Builder {
             .unwrap_or_default();
         #[cfg(feature = "admin")]
         let admin = builder.admin.clone();
+        let delay = builder.config.as_ref().and_then(|c| c.proxy.drain_delay);
         let gateway = builder.build().await?;
         let terminated = signals::terminated().map_err(StartError::io("signal handler"))?;
         let workers = gateway.settings().workers;
         let server = Server::start_all(&gateway, listen, workers, &mut Inherited::none())?;
         #[cfg(feature = "admin")]
+        let status = std::sync::Arc::<crate::admin::Status>::default();
+        #[cfg(feature = "admin")]
         let admin = match admin {
-            Some(admin) => Some(admin.start(&gateway).await?),
+            Some(admin) => Some(admin.start_on(&gateway, None, status.clone()).await?),
             None => None,
         };
         closed.retain(|(_, address)| {
@@ -47,12 +52,21 @@ impl Builder {
         for (field, address) in closed {
             tracing::warn!(field, %address, "`serve` does not open this listener of the configuration: use `run`");
         }
-        terminated.await;
-        #[cfg(feature = "admin")]
-        if let Some(admin) = &admin {
-            admin.set_draining();
-        }
-        server.shutdown(gateway.settings().shutdown_timeout).await;
+        let mut int = terminated.await;
+        let shutdown = Shutdown {
+            gateway,
+            server,
+            delay: delay.map(Into::into),
+            #[cfg(feature = "admin")]
+            status,
+            #[cfg(feature = "admin")]
+            admin,
+            #[cfg(feature = "cli")]
+            status_listener: None,
+            #[cfg(all(feature = "cli", feature = "cluster"))]
+            cluster: None,
+        };
+        shutdown.run(&mut int).await;
         Ok(())
     }
 }
@@ -69,6 +83,12 @@ fn configured(config: &Config, from_file: bool) -> Vec<(&'static str, ListenAddr
     if from_file || config.admin.listen != default.admin.listen {
         all.extend(config.admin.listen.get().map(|a| ("admin.listen", a)));
     }
+    all.extend(
+        config
+            .admin
+            .status_listen
+            .map(|a| ("admin.status_listen", a)),
+    );
     if let Some(cluster) = &config.cluster {
         all.push(("cluster.listen", cluster.listen));
     }

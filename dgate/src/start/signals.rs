@@ -2,8 +2,8 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Installs handlers for SIGTERM and SIGINT. The future waits for one of them.
-pub(super) fn terminated() -> std::io::Result<impl Future<Output = ()>> {
+/// Installs handlers for SIGTERM and SIGINT. The future waits for one of them, and returns the handler of SIGINT.
+pub(super) fn terminated() -> std::io::Result<impl Future<Output = Signal>> {
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
     Ok(async move {
@@ -11,6 +11,7 @@ pub(super) fn terminated() -> std::io::Result<impl Future<Output = ()>> {
             _ = term.recv() => {}
             _ = int.recv() => {}
         }
+        int
     })
 }
 

@@ -16,7 +16,7 @@ pub(super) async fn ready(Call { shared, .. }: Call) -> Answer {
     let held = shared.status.held.load(Relaxed);
     let control = shared.gateway.control();
     // This endpoint needs no authentication, so the details are only returned if the whole API needs none.
-    let open = shared.policy.load().auth.is_none();
+    let open = !shared.is_public && shared.policy.load().auth.is_none();
     let why = |reason: String| match open {
         true => reason,
         false => "degraded: see the log".to_owned(),

@@ -159,7 +159,7 @@ impl Dev {
                     &loaded.base_dir,
                     loaded.source.as_deref(),
                 );
-                Some(admin.held().start_on(&gateway, None).await?)
+                Some(admin.held().start(&gateway).await?)
             }
             Limit::None => None,
         };

@@ -1,0 +1,105 @@
+//! The clients that poll `/readyz`, such as load balancers. They send traffic until they have seen a 503, so a shutdown
+//! waits for them.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// An address polls if it got 200 twice within this time.
+const WINDOW: Duration = Duration::from_secs(15);
+/// Responses that are closer together count as one, as those to a script that waits for the start.
+const APART: Duration = Duration::from_millis(500);
+/// Maximum number of addresses. Anybody can ask.
+const MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Pollers(Mutex<HashMap<IpAddr, Client>>);
+
+struct Client {
+    /// The times of its last two 200s that count.
+    last: Instant,
+    before: Option<Instant>,
+    /// Whether its last response was 200.
+    sends_traffic: bool,
+}
+
+impl Client {
+    fn polls(&self, at: Instant) -> bool {
+        self.before.is_some_and(|before| at - before <= WINDOW)
+    }
+}
+
+impl Pollers {
+    /// Notes a response of `/readyz`.
+    pub(super) fn note(&self, address: IpAddr, is_ready: bool, now: Instant) {
+        let (address, mut all) = (address.to_canonical(), self.0.lock());
+        if let Some(client) = all.get_mut(&address) {
+            client.sends_traffic = is_ready;
+            if is_ready && now - client.last >= APART {
+                (client.before, client.last) = (Some(client.last), now);
+            }
+        } else if is_ready {
+            if all.len() >= MAX {
+                let others = all.iter().filter(|(_, client)| !client.polls(now));
+                let oldest = others.min_by_key(|(_, client)| client.last);
+                let Some(oldest) = oldest.map(|(address, _)| *address) else {
+                    return;
+                };
+                all.remove(&oldest);
+            }
+            let client = Client {
+                last: now,
+                before: None,
+                sends_traffic: true,
+            };
+            all.insert(address, client);
+        }
+    }
+
+    /// The number of addresses that polled at the time `at`, and whose last response was 200.
+    pub(super) fn unaware(&self, at: Instant) -> usize {
+        let all = self.0.lock();
+        let unaware = |client: &&Client| client.sends_traffic && client.polls(at);
+        all.values().filter(unaware).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_only_addresses_that_ask_regularly() {
+        let (start, address) = (Instant::now(), IpAddr::from([10, 0, 0, 1]));
+        let at = |millis| start + Duration::from_millis(millis);
+        for (asked, end, unaware) in [
+            (&[0][..], 1000, 0),
+            (&[0, 200, 400], 1000, 0),
+            (&[0, 200, 400, 600], 1000, 1),
+            (&[0, 10_000], 14_000, 1),
+            (&[0, 10_000], 16_000, 0),
+            (&[0, 30_000, 60_000], 60_001, 0),
+        ] {
+            let pollers = Pollers::default();
+            for time in asked {
+                pollers.note(address, true, at(*time));
+            }
+            assert_eq!(pollers.unaware(at(end)), unaware, "{asked:?}");
+            pollers.note(address, false, at(end));
+            assert_eq!(pollers.unaware(at(end)), 0);
+        }
+    }
+
+    #[test]
+    fn many_addresses_do_not_displace_a_poller() {
+        let (start, pollers) = (Instant::now(), Pollers::default());
+        let (balancer, now) = (IpAddr::from([10, 0, 0, 1]), start + APART);
+        pollers.note(balancer, true, start);
+        pollers.note(balancer, true, now);
+        for number in 0..2 * MAX as u32 {
+            pollers.note(IpAddr::from(number.to_be_bytes()), true, now + APART);
+        }
+        assert_eq!((pollers.0.lock().len(), pollers.unaware(now)), (MAX, 1));
+    }
+}

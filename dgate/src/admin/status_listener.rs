@@ -1,0 +1,126 @@
+//! The listener of `admin.status_listen`: the endpoints for probes and Prometheus, without authentication and for any
+//! `Host`. It can open before the gateway exists, so that a slow start does not look like a dead process.
+
+use super::access::Policy;
+use super::call::json_response;
+use super::endpoint::{Handler, Rules};
+use super::messages::Ready;
+use super::problem::Refusal;
+use super::{LogRing, Metrics, Shared, Status, endpoints, listener};
+use crate::config::AdminConfig;
+use crate::gateway::{DGate, StartError};
+use crate::server::acceptor::Listener;
+use arc_swap::ArcSwap;
+use axum::Router;
+use axum::extract::{ConnectInfo, Request};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use http::StatusCode;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+const PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+
+/// A running status listener. Dropping it closes the listener.
+pub(crate) struct StatusListener {
+    /// Empty until the gateway has started.
+    shared: Arc<OnceLock<Shared>>,
+    task: JoinHandle<()>,
+    open: watch::Sender<()>,
+}
+
+impl StatusListener {
+    /// Begins to answer. The gateway is alive and not ready until [`Self::report`].
+    pub(crate) fn start(listener: Listener) -> Self {
+        tracing::info!(address = %listener.address(), "status endpoints listen");
+        let shared = Arc::new(OnceLock::new());
+        let mut router = Router::new();
+        for operation in endpoints::operations() {
+            if PATHS.contains(&operation.path) {
+                let (shared, rules, handler) = (shared.clone(), operation.rules, operation.handler);
+                let serving = move |ConnectInfo(peer): ConnectInfo<SocketAddr>, req: Request| {
+                    serve(shared.get().cloned(), peer, rules, handler, req)
+                };
+                router = router.route(operation.path, get(serving));
+            }
+        }
+        let detail =
+            "this address serves only /healthz, /readyz and /metrics (admin.status_listen)";
+        let router = router.fallback(move || async move { Refusal::not_found(detail) });
+        Self {
+            shared,
+            task: tokio::spawn(listener::serve(listener, Arc::default(), router)),
+            open: watch::channel(()).0,
+        }
+    }
+
+    /// Reports the state of this gateway from now on.
+    pub(crate) fn report(
+        &self,
+        gateway: &DGate,
+        status: Arc<Status>,
+        logs: LogRing,
+    ) -> Result<(), StartError> {
+        let policy = Policy::new(AdminConfig::default(), None, None)?;
+        dgate_core::metrics::since();
+        let _ = self.shared.set(Shared {
+            gateway: gateway.clone(),
+            status,
+            is_public: true,
+            policy: Arc::new(ArcSwap::from_pointee(policy)),
+            refusals: Arc::default(),
+            metrics: Metrics::install(),
+            logs,
+            closed: self.open.subscribe(),
+        });
+        Ok(())
+    }
+
+    /// Closes the listener, and waits until its port is free.
+    pub(crate) async fn end(mut self) {
+        self.task.abort();
+        let _ = (&mut self.task).await;
+    }
+}
+
+impl Drop for StatusListener {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn serve(
+    shared: Option<Shared>,
+    peer: SocketAddr,
+    rules: Rules,
+    handler: Handler,
+    req: Request,
+) -> Response {
+    let Some(shared) = shared else {
+        return starting(req.uri().path());
+    };
+    let poll = shared.status.poll_in(&req, peer);
+    let response = handler(shared, req, rules).await.into_response();
+    poll(response.status());
+    response
+}
+
+/// The response before the gateway has started.
+fn starting(path: &str) -> Response {
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    match path {
+        "/healthz" => "ok\n".into_response(),
+        "/readyz" => {
+            let body = Ready {
+                ready: false,
+                revision: 0,
+                cluster: None,
+                checks: [("proxy", "starting".to_owned())].into(),
+            };
+            (unavailable, json_response(&body)).into_response()
+        }
+        _ => (unavailable, "# the gateway is starting\n").into_response(),
+    }
+}

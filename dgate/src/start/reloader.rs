@@ -1,0 +1,133 @@
+//! The reloads of a running gateway: after SIGHUP, `dgate reload`, or a change of its files. [`reload`] applies the
+//! file to the gateway, and this applies it to the rest of the process and reports the result.
+
+use super::builder::ConfigFile;
+use super::certificates::Automatic;
+#[cfg(feature = "cluster")]
+use super::cluster::Pending;
+use super::notify;
+use super::reload::reload;
+use super::reload_socket::Outcome;
+use super::watch::Watch;
+use crate::admin::{Running, Status};
+use crate::config::{Config, Loaded, Reload};
+use crate::gateway::{DGate, StartError};
+use crate::server::Server;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+pub(super) struct Reloader<'a> {
+    pub(super) file: Option<ConfigFile>,
+    /// The file that the start has found, and its directory.
+    pub(super) source: Option<PathBuf>,
+    pub(super) base: PathBuf,
+    pub(super) is_demo: bool,
+    /// The configuration of the start.
+    pub(super) started: &'a Config,
+    pub(super) gateway: &'a DGate,
+    pub(super) server: &'a Server,
+    /// The Admin API, unless the program has set it. The file must not replace its authentication then.
+    pub(super) admin: Option<&'a Running>,
+    pub(super) status: &'a Status,
+    pub(super) automatic: Automatic,
+    #[cfg(feature = "cluster")]
+    pub(super) pending: Pending,
+    /// With `reload: watch`.
+    pub(super) watch: Option<Watch>,
+    /// The current `proxy.drain_delay`.
+    pub(super) drain_delay: Option<Duration>,
+}
+
+/// Starts to watch the files of a configuration if it says so. Its load `began` at that time.
+pub(super) fn watch_of(loaded: &Loaded, began: SystemTime) -> Option<Watch> {
+    (loaded.config.reload == Reload::Watch).then(|| {
+        let mut watch = Watch::new(loaded.source.as_deref(), &loaded.base_dir);
+        watch.complete(loaded, began);
+        watch
+    })
+}
+
+impl Reloader<'_> {
+    /// Waits until the files need a reload.
+    pub(super) async fn changed(&mut self) {
+        let Some(watch) = &mut self.watch else {
+            return std::future::pending().await;
+        };
+        if let Some(file) = watch.changed().await {
+            tracing::info!(file = %file.display(), "a file of the configuration has changed");
+        }
+    }
+
+    pub(super) async fn reload(&mut self) -> Outcome {
+        let Some(mut file) = self.file.clone() else {
+            tracing::warn!("SIGHUP is ignored, because the configuration is not from a file");
+            return Outcome::Failed("the configuration is not from a file".to_owned());
+        };
+        if let Some(watch) = &mut self.watch {
+            *watch = Watch::new(self.source.as_deref(), &self.base);
+            // While the file is missing, a search would find another one or none, and remove all resources.
+            file = file.at(self.source.clone());
+        }
+        let began = SystemTime::now();
+        let result = match file.load() {
+            Ok(loaded) => self.apply(loaded, began).await,
+            Err(error) => Err(refused(error.into())),
+        };
+        // A cluster may have no leader at the moment.
+        if let (Some(watch), Err(StartError::Storage(_))) = (&mut self.watch, &result) {
+            watch.retry();
+        }
+        let outcome = Outcome::of(&result);
+        let result = result.map(drop).map_err(|error| error.to_string());
+        self.status.set_reload(result);
+        outcome
+    }
+
+    /// Returns the changed settings that need a restart.
+    async fn apply(
+        &mut self,
+        loaded: Loaded,
+        began: SystemTime,
+    ) -> Result<Vec<&'static str>, StartError> {
+        if let Some(watch) = &mut self.watch {
+            watch.complete(&loaded, began);
+        }
+        let (new, old) = (&loaded.config, self.started);
+        let admin = self.admin.filter(|_| new.admin.tls == old.admin.tls);
+        let renew = admin.map(Running::read_certificate).transpose();
+        let renew = renew.map_err(refused)?;
+        let (mut waiting, of_acme) = {
+            #[cfg(feature = "cluster")]
+            let mut pending = self.pending.lock();
+            let file = ConfigFile::Read(Box::new(loaded.clone()));
+            let (gateway, server) = (self.gateway, self.server);
+            let result = notify::while_reloading(|| {
+                reload(&file, self.is_demo, old, gateway, server, self.admin)
+            });
+            #[cfg(feature = "cluster")]
+            pending.take_if(|_| result.is_ok());
+            result?
+        };
+        if let Some(renew) = renew {
+            renew();
+        }
+        if new.admin.status_listen != old.admin.status_listen {
+            tracing::warn!("admin.status_listen has changed: restart to use the new one");
+            waiting.push("admin.status_listen");
+        }
+        self.drain_delay = new.proxy.drain_delay.map(Into::into);
+        if self.watch.is_some() != (new.reload == Reload::Watch) {
+            self.watch = watch_of(&loaded, began);
+        }
+        self.automatic.configure(self.gateway, of_acme).await?;
+        Ok(waiting)
+    }
+}
+
+fn refused(error: StartError) -> StartError {
+    // A service manager that has sent the signal waits for the end of a reload.
+    notify::while_reloading(|| {
+        tracing::error!(%error, "the configuration file is invalid, so the old configuration stays active");
+    });
+    error
+}

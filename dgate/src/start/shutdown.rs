@@ -1,0 +1,239 @@
+//! The graceful shutdown of `run` and `serve`, in this order:
+//!
+//! 1. `/readyz` returns 503, and the proxy still accepts connections until load balancers know that.
+//! 2. A node of a cluster hands over its tasks.
+//! 3. The listeners close, and requests in flight and scheduled runs finish.
+//! 4. The Admin API, the cluster and the storage close. They close earlier if the next process waits for the storage.
+//!
+//! SIGINT ends all waiting.
+
+#[cfg(feature = "cli")]
+use crate::admin::StatusListener;
+#[cfg(feature = "admin")]
+use crate::admin::{Running, Status};
+use crate::config::ProxyConfig;
+use crate::control::Ledger;
+use crate::gateway::DGate;
+use crate::server::Server;
+use futures_util::FutureExt;
+use std::future::pending;
+use std::pin::pin;
+#[cfg(feature = "admin")]
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::Signal;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time to wait for clients that poll `/readyz`.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// The time for requests that a load balancer has sent before it got the 503.
+const ON_THE_WAY: Duration = Duration::from_millis(500);
+/// What remains of the default timeout after a long `proxy.drain_delay`.
+const MIN_LIMIT: Duration = Duration::from_secs(5);
+/// How long workers may take to end after their connections were closed.
+const FORCED: Duration = Duration::from_secs(1);
+/// The time from the end of the default timeout to the end of the process, so that it ends before 30 s.
+const REST: Duration = Duration::from_millis(3500);
+/// How long requests in flight may still use the storage while another process waits for it. That process cannot serve
+/// without the storage, and an event stream may stay open until `proxy.shutdown_timeout`.
+const GRACE: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(50);
+
+/// The parts of a running gateway.
+pub(super) struct Shutdown {
+    pub(super) gateway: DGate,
+    pub(super) server: Server,
+    /// How long connections are still accepted. `None`: until the clients that poll `/readyz` have seen the 503.
+    pub(super) delay: Option<Duration>,
+    #[cfg(feature = "admin")]
+    pub(super) status: Arc<Status>,
+    #[cfg(feature = "admin")]
+    pub(super) admin: Option<Running>,
+    #[cfg(feature = "cli")]
+    pub(super) status_listener: Option<StatusListener>,
+    #[cfg(all(feature = "cli", feature = "cluster"))]
+    pub(super) cluster: Option<crate::cluster::Running>,
+}
+
+/// Whether SIGINT has arrived during the shutdown.
+struct Interrupt(watch::Receiver<bool>);
+
+impl Interrupt {
+    fn has_arrived(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Returns `None` if SIGINT arrives first.
+    async fn or<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut arrived = self.0.clone();
+        tokio::select! {
+            biased;
+            _ = arrived.wait_for(|arrived| *arrived) => None,
+            done = work => Some(done),
+        }
+    }
+}
+
+impl Shutdown {
+    /// Ends all parts. Returns the time by which the process should have ended, if there is one.
+    pub(super) async fn run(self, int: &mut Signal) -> Option<Instant> {
+        let (arrived, interrupt) = watch::channel(false);
+        let listen = async {
+            if int.recv().await.is_some() {
+                tracing::warn!("SIGINT ends the shutdown at once");
+                arrived.send_replace(true);
+            }
+            pending().await
+        };
+        tokio::select! {
+            deadline = self.end(Interrupt(interrupt)) => deadline,
+            never = listen => never,
+        }
+    }
+
+    async fn end(self, interrupt: Interrupt) -> Option<Instant> {
+        let began = Instant::now();
+        #[cfg(feature = "admin")]
+        self.status.set_draining();
+        let ledger = self.gateway.control().ledger();
+        let delay = async {
+            tokio::select! {
+                biased;
+                () = wanted(ledger) => {}
+                () = self.leave_load_balancers(began) => {}
+            }
+        };
+        interrupt.or(delay).await;
+        #[cfg(all(feature = "cli", feature = "js"))]
+        let runs = self.gateway.control().end_schedules();
+        #[cfg(not(all(feature = "cli", feature = "js")))]
+        let runs = async {};
+        #[cfg(all(feature = "cli", feature = "cluster"))]
+        if let Some(cluster) = &self.cluster {
+            interrupt.or(cluster.hand_over()).await;
+        }
+        let (limit, deadline) = match self.gateway.settings().shutdown_timeout {
+            // Only the default includes the time so far. With another value, the operator has set the time of SIGKILL.
+            default if default == ProxyConfig::SHUTDOWN_TIMEOUT.get() => {
+                let limit = default.saturating_sub(began.elapsed()).max(MIN_LIMIT);
+                let limit = Duration::from_millis(limit.as_millis() as u64);
+                (limit, Some(Instant::now() + limit + REST))
+            }
+            set => (set, None),
+        };
+        tracing::info!(connections = self.server.connections(), ?limit, "draining");
+        let runs = async {
+            let mut runs = pin!(runs);
+            let ended = (&mut runs).now_or_never().is_some()
+                || matches!(interrupt.or(timeout(limit, runs)).await, Some(Ok(())));
+            if !ended {
+                tracing::warn!("scheduled runs are cut off by the shutdown");
+            }
+        };
+        let connections = close(self.server, limit, &interrupt);
+        let mut drained = pin!(async {
+            tokio::join!(connections, runs);
+        });
+        let successor = tokio::select! {
+            () = &mut drained => false,
+            () = async { wanted(ledger).await; sleep(GRACE).await } => true,
+        };
+        // These end after the proxy, so that `/readyz` returns 503 during the shutdown, and before the storage, because
+        // the next process needs their ports.
+        #[cfg(feature = "admin")]
+        if let Some(admin) = self.admin {
+            admin.end().await;
+        }
+        #[cfg(feature = "cli")]
+        if let Some(listener) = self.status_listener {
+            listener.end().await;
+        }
+        // After the last request, which may write documents.
+        #[cfg(all(feature = "cli", feature = "cluster"))]
+        if let Some(cluster) = self.cluster {
+            cluster.end().await;
+        }
+        if let Err(error) = ledger.close() {
+            tracing::error!(%error, "cannot close the storage properly");
+        }
+        if successor {
+            tracing::info!("released the storage for the next process");
+            drained.await;
+        }
+        tracing::info!("stopped");
+        match interrupt.has_arrived() {
+            true => Some(Instant::now() + FORCED),
+            false => deadline,
+        }
+    }
+
+    /// Waits while load balancers may still send new connections.
+    async fn leave_load_balancers(&self, began: Instant) {
+        if let Some(delay) = self.delay {
+            if !delay.is_zero() {
+                tracing::info!(?delay, "not ready, but still accepting connections");
+                sleep(delay).await;
+            }
+            return;
+        }
+        let pollers = self.unaware_pollers(began);
+        if pollers == 0 {
+            return;
+        }
+        tracing::info!(pollers, "not ready, but still accepting connections");
+        let seen = async {
+            while self.unaware_pollers(began) > 0 {
+                sleep(POLL).await;
+            }
+            sleep(ON_THE_WAY).await;
+        };
+        let _ = timeout(MAX_DELAY, seen).await;
+        if let pollers @ 1.. = self.unaware_pollers(began) {
+            tracing::warn!(
+                pollers,
+                "closing the listeners before all clients that poll /readyz have seen the shutdown: let them poll \
+                 more often, or set proxy.drain_delay"
+            );
+        }
+    }
+
+    #[cfg(feature = "admin")]
+    fn unaware_pollers(&self, at: Instant) -> usize {
+        self.status.unaware_pollers(at)
+    }
+
+    #[cfg(not(feature = "admin"))]
+    fn unaware_pollers(&self, _: Instant) -> usize {
+        0
+    }
+}
+
+/// Closes the listeners, and waits for the connections for at most `limit`.
+async fn close(server: Server, limit: Duration, interrupt: &Interrupt) {
+    let drain = server.drain();
+    // A worker that stands still must not keep the process alive.
+    let mut closed = pin!(timeout(
+        limit.saturating_add(FORCED),
+        server.shutdown(limit)
+    ));
+    match interrupt.or(&mut closed).await {
+        Some(Ok(())) => {}
+        Some(Err(_)) => tracing::warn!("a worker has not ended in time"),
+        None => {
+            if let connections @ 1.. = drain.open() {
+                tracing::warn!(connections, "closing unfinished connections");
+            }
+            drain.force();
+            // The workers still write the access records.
+            let _ = timeout(FORCED, closed).await;
+        }
+    }
+}
+
+/// Returns when another process waits for the storage.
+async fn wanted(ledger: &Ledger) {
+    while !ledger.is_wanted() {
+        sleep(POLL).await;
+    }
+}
