@@ -13,22 +13,29 @@ use serde_json::json;
 use tower::ServiceExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// The line with zeros as its time, and without its latency.
+/// The line with zeros as its time, and without its durations and its severity.
 fn timeless(line: &str) -> String {
     let (time, rest) = line.trim_end().split_once('Z').unwrap();
-    let (before, latency) = rest.split_once("latency_ms").unwrap();
-    let time = time.replace(|c: char| c.is_ascii_digit(), "0");
-    [&time, before, &latency[latency.find([' ', ',']).unwrap()..]].concat()
+    let mut rest = rest.replace(r#""severity":"INFO","#, "");
+    for name in ["latency_ms", "upstream_ms"] {
+        let (before, value) = rest.split_once(name).unwrap();
+        rest = [before, &value[value.find([' ', ',']).unwrap()..]].concat();
+    }
+    time.replace(|c: char| c.is_ascii_digit(), "0") + &rest
 }
 
 #[tokio::test]
 async fn the_binary_writes_the_same_line_as_the_subscriber_of_a_program() {
     let closed = ClosedPort::new();
     let bundle = proxy_to(format!("http://{}", closed.addr()));
-    let id = r#"a"b\c'd"#;
-    for format in ["text", "json"] {
+    let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    // Lines with and without escapes are written in different ways.
+    let ids = ["plain", r#"a"b\c'd"#];
+    for (format, id) in ids.iter().flat_map(|id| [("text", *id), ("json", *id)]) {
         let process = Process::start(json!({"log": {"format": format}, "resources": bundle}));
-        let request = format!("GET /it's?q HTTP/1.1\r\nHost: h\r\nX-Request-Id: {id}\r\n\r\n");
+        let request = format!(
+            "GET /it's?q HTTP/1.1\r\nHost: h\r\nX-Request-Id: {id}\r\nTraceparent: {trace}\r\nUser-Agent: a b\r\nReferer: /r\r\n\r\n"
+        );
         ask(process.addr(), request).await;
         let direct = process.wait_for_line("dgate::access");
 
@@ -44,6 +51,9 @@ async fn the_binary_writes_the_same_line_as_the_subscriber_of_a_program() {
         let request = http::Request::get("/it's?q")
             .header("host", "h")
             .header("x-request-id", id)
+            .header("traceparent", trace)
+            .header("user-agent", "a b")
+            .header("referer", "/r")
             .extension(ConnectInfo(process.addr()))
             .body(Body::empty());
         let response = embedded.gateway().clone().oneshot(request.unwrap()).await;

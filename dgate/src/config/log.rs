@@ -1,27 +1,167 @@
 //! The section `log`.
 
-use schemars::JsonSchema;
+use crate::resource::rollout::Percent;
+use dgate_core::layer::trace::policy::Addresses;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// Logging.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Section", into = "Section")]
 #[non_exhaustive]
 pub struct LogConfig {
     /// Minimum log level.
     pub level: LogLevel,
     /// Log format.
     pub format: LogFormat,
-    /// Writes an access record for each request.
+    /// Writes access records: one for each request, unless the configuration file selects some.
     pub access: bool,
+    pub(crate) client: LogClient,
+    /// The share of the successful requests that get an access record.
+    pub(crate) sample: Percent,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
+        Section::default().into()
+    }
+}
+
+/// Logging.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+struct Section {
+    /// Minimum log level.
+    level: LogLevel,
+    /// Log format.
+    format: LogFormat,
+    /// Which requests get an access record: all (`true`), none (`false`), those that fail (`errors`), or those and a
+    /// share of the others (`{sample: 1%}`).
+    access: Access,
+    /// How much of a client's address the log shows.
+    client: LogClient,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Access {
+    All(bool),
+    Only(Selection),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Selection {
+    Errors,
+    Sample(Percent),
+}
+
+impl Default for Access {
+    fn default() -> Self {
+        Self::All(true)
+    }
+}
+
+impl JsonSchema for Access {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Access".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"anyOf": [
+            {"type": "boolean"},
+            {"type": "string", "enum": ["errors"]},
+            {
+                "type": "object",
+                "properties": {"sample": {
+                    "description": "The share of the successful requests that get a record.",
+                    "type": "string",
+                    "pattern": r"^(100(\.0{1,2})?|[0-9]{1,2}(\.[0-9]{1,2})?)%$",
+                    "x-expect": "a percentage up to 100%, such as `1%` or `0.25%`",
+                }},
+                "required": ["sample"],
+                "additionalProperties": false,
+            },
+        ]})
+    }
+}
+
+impl From<Section> for LogConfig {
+    fn from(section: Section) -> Self {
+        let (access, sample) = match section.access {
+            Access::All(access) => (access, Percent::ALL),
+            Access::Only(Selection::Errors) => (true, Percent(0)),
+            Access::Only(Selection::Sample(share)) => (true, share.min(Percent::ALL)),
+        };
         Self {
-            level: LogLevel::default(),
-            format: LogFormat::default(),
-            access: true,
+            level: section.level,
+            format: section.format,
+            access,
+            client: section.client,
+            sample,
+        }
+    }
+}
+
+impl From<LogConfig> for Section {
+    fn from(config: LogConfig) -> Self {
+        let access = match (config.access, config.sample) {
+            (false, _) | (_, Percent::ALL) => Access::All(config.access),
+            (_, Percent(0)) => Access::Only(Selection::Errors),
+            (_, share) => Access::Only(Selection::Sample(share)),
+        };
+        Self {
+            level: config.level,
+            format: config.format,
+            access,
+            client: config.client,
+        }
+    }
+}
+
+impl JsonSchema for LogConfig {
+    fn inline_schema() -> bool {
+        false
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "LogConfig".into()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        concat!(module_path!(), "::LogConfig").into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        Section::json_schema(generator)
+    }
+}
+
+/// How much of a client's address the log shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum LogClient {
+    /// The whole address.
+    #[default]
+    Full,
+    /// Its network: /24 for IPv4, /48 for IPv6.
+    Network,
+    /// No address.
+    None,
+}
+
+impl From<LogClient> for Addresses {
+    fn from(client: LogClient) -> Self {
+        match client {
+            LogClient::Full => Self::Full,
+            LogClient::Network => Self::Network,
+            LogClient::None => Self::Hidden,
         }
     }
 }
@@ -69,4 +209,8 @@ pub enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+    /// JSON with the nested fields of the Elastic Common Schema.
+    Ecs,
+    /// Access records as Apache and nginx write them, and other records as text.
+    Combined,
 }

@@ -9,8 +9,11 @@ use super::origin::{
 };
 use super::{client_ip, trailers};
 use crate::server::{ConnInfo, check_limits};
+use bytes::Bytes;
 use dgate_core::authenticate::{claims_identity, drop_all};
 use dgate_core::exchange::{Client, Connection, PublicAddress};
+use dgate_core::layer::trace::Record;
+use dgate_core::reply::problem_json;
 use dgate_core::upstream::join_cookies;
 use dgate_core::{Error, ErrorKind, Request};
 use http::uri::Authority;
@@ -338,6 +341,24 @@ fn too_large(status: StatusCode) -> Error {
     } else {
         ErrorKind::HeadersTooLarge
     })
+}
+
+/// Counts and logs a head that the connection has rejected, and returns the problem document for it.
+pub(super) fn reject(peer: Option<SocketAddr>, head: &[u8], status: StatusCode) -> Bytes {
+    let kind = match status {
+        StatusCode::REQUEST_TIMEOUT => ErrorKind::RequestTimeout,
+        StatusCode::URI_TOO_LONG => ErrorKind::UriTooLong,
+        StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => ErrorKind::HeadersTooLarge,
+        StatusCode::NOT_IMPLEMENTED => ErrorKind::NotImplemented,
+        _ => ErrorKind::BadRequest,
+    };
+    let body = problem_json(status, kind.code(), kind.title(), kind.title(), "");
+    // The headers of a rejected head are not reliable, so the client is the peer, also behind a trusted proxy.
+    let mut client = Client::default();
+    (client.peer, client.ip) = (peer, peer.map(|peer| peer.ip()));
+    let error = Error::new(kind).with_status(status);
+    Record::rejected(client, head, &error, body.len() as u64);
+    body
 }
 
 #[cfg(test)]

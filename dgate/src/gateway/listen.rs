@@ -1,6 +1,6 @@
 //! Connects a gateway to the listeners and workers of a [`Server`].
 
-use super::{DGate, Handling, StartError};
+use super::{DGate, Handling, StartError, ingress};
 use crate::config::ListenAddr;
 use crate::server::acceptor::Address;
 use crate::server::{
@@ -9,11 +9,10 @@ use crate::server::{
 #[cfg(feature = "tls")]
 use crate::snapshot::certificates::{Handshake, Served};
 use bytes::Bytes;
+use dgate_core::Request;
 use dgate_core::body::boxed;
 use dgate_core::layer::trace::Recorded;
-use dgate_core::reply::problem_json;
 use dgate_core::upstream::{HeaderCase, TunnelGuard};
-use dgate_core::{ErrorKind, Request};
 use http::StatusCode;
 use std::path::Path;
 use std::sync::Arc;
@@ -164,13 +163,10 @@ impl Handler for Proxy {
     }
 
     fn refusal(&self, status: StatusCode) -> Bytes {
-        let kind = match status {
-            StatusCode::REQUEST_TIMEOUT => ErrorKind::RequestTimeout,
-            StatusCode::URI_TOO_LONG => ErrorKind::UriTooLong,
-            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => ErrorKind::HeadersTooLarge,
-            StatusCode::NOT_IMPLEMENTED => ErrorKind::NotImplemented,
-            _ => ErrorKind::BadRequest,
-        };
-        problem_json(status, kind.code(), kind.title(), kind.title(), "")
+        ingress::reject(None, &[], status)
+    }
+
+    fn refuse_head(&self, conn: &ConnInfo, head: &[u8], status: StatusCode) -> Bytes {
+        ingress::reject(Some(conn.peer), head, status)
     }
 }

@@ -145,6 +145,7 @@ impl DGate {
         let client = ingress::client(&mut req, host.as_ref(), conn, &settings);
         let ctx = trace::begin(&mut req, client);
         let record = trace::Record::new(ctx.clone(), &req)
+            .measure(&mut req)
             .expose_module_errors(settings.expose_module_errors);
         settings.prepare(&ctx, &req);
         let work = match sound {

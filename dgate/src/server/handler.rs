@@ -21,6 +21,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// whose head does not end in time (408).
     fn refusal(&self, status: StatusCode) -> Bytes;
 
+    /// Like [`Self::refusal`], with the connection and what has arrived of the head, for the access log.
+    #[doc(hidden)]
+    fn refuse_head(&self, _conn: &ConnInfo, _head: &[u8], status: StatusCode) -> Bytes {
+        self.refusal(status)
+    }
+
     /// The spelling of header names in HTTP/1 responses.
     fn header_case(&self) -> HeaderCase {
         HeaderCase::Lower

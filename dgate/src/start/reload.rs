@@ -2,6 +2,7 @@
 
 use super::builder::ConfigFile;
 use super::listeners::default_certificate;
+use super::logging;
 use crate::acme;
 use crate::admin::Running;
 use crate::config::{Config, ListenAddr, Loaded};
@@ -36,6 +37,7 @@ pub(super) fn reload(
             admin.set_policy(policy);
         }
         let mut now = loaded.config;
+        logging::apply(&now.log);
         for caution in now.proxy.cautions() {
             tracing::warn!("{}", caution.detail);
         }
@@ -79,7 +81,7 @@ fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &
     let self_signed = |config: &Config| config.proxy.tls.as_ref().map(|tls| tls.self_signed);
     let all = [
         ("node", started.node != now.node),
-        ("log", started.log != now.log),
+        ("log.format", started.log.format != now.log.format),
         ("storage", started.storage != now.storage),
         ("cluster", cluster(started) != cluster(now)),
         ("proxy.workers", started.proxy.workers != now.proxy.workers),

@@ -23,8 +23,8 @@
 use dgate_core::origin_pattern::OriginPattern;
 use dgate_core::units::Duration;
 use dgate_core::{
-    Body, BoxError, BoxFuture, Error, FieldError, Pipeline, PipelineLayer, Plugin, Request,
-    Response, Setup, plugin,
+    Body, BoxError, BoxFuture, Error, Exchange, FieldError, Pipeline, PipelineLayer, Plugin,
+    Request, Response, Setup, plugin,
 };
 use http::{HeaderName, Method, header};
 use parking_lot::Mutex;
@@ -129,9 +129,13 @@ impl CorsLayer {
             .vary([header::ORIGIN]);
         layer = match config.allow_origins.iter().any(|entry| entry == "*") {
             true => layer.allow_origin(cors::Any).vary([]),
-            false => layer.allow_origin(cors::AllowOrigin::predicate(move |origin, _| {
+            false => layer.allow_origin(cors::AllowOrigin::predicate(move |origin, head| {
                 let origin = origin.to_str().unwrap_or_default();
-                patterns.iter().any(|pattern| pattern.matches(origin))
+                let allowed = patterns.iter().any(|pattern| pattern.matches(origin));
+                if !allowed && let Some(ctx) = head.extensions.get() {
+                    note_refusal(ctx, origin);
+                }
+                allowed
             })),
         };
         layer = match listed::<Method>("allow_methods", &config.allow_methods)? {
@@ -152,6 +156,15 @@ impl CorsLayer {
             layer = layer.max_age(age.get());
         }
         Ok(Self(layer))
+    }
+}
+
+/// Names an origin that is not allowed in the access log, because only the browser would notice the refusal.
+fn note_refusal(ctx: &Exchange, origin: &str) {
+    // Browsers also send `Origin` to the page's own site, which needs no permission.
+    let address = ctx.client().address.as_ref();
+    if !address.is_some_and(|address| address.same_origin) {
+        ctx.note_refusal(format!("cors does not allow the origin `{origin}`"));
     }
 }
 

@@ -8,6 +8,7 @@ mod address;
 mod client;
 mod connection;
 mod id;
+mod notes;
 mod observer;
 mod shadow;
 mod sharing;
@@ -17,6 +18,7 @@ pub use client::{Client, ClientCert, ClientTls};
 pub use connection::{Belongings, Connection, Link};
 pub use id::random_id;
 pub(crate) use id::{random_u128, write_hex};
+pub(crate) use notes::{Destination, LastAttempt};
 pub use observer::Observer;
 #[doc(hidden)]
 pub use shadow::Background;
@@ -77,6 +79,7 @@ struct Inner {
     queued: AtomicU64,
     /// An error that is already a response.
     failure: OnceLock<Mutex<Option<Error>>>,
+    notes: notes::Notes,
     route: OnceLock<Arc<RouteInfo>>,
     params: OnceLock<Params>,
     /// Takes the place of `route` and `params`.
@@ -196,6 +199,7 @@ impl Exchange {
             max_body: AtomicU64::new(u64::MAX),
             queued: AtomicU64::new(0),
             failure: OnceLock::new(),
+            notes: notes::Notes::default(),
             route: OnceLock::new(),
             params: OnceLock::new(),
             replaced: OnceLock::new(),

@@ -88,6 +88,7 @@ impl Exchange {
         };
         let mut copy = Self::with_id(self.0.id.clone(), client);
         let (from, to) = (&self.0, copy.unshared());
+        to.notes.trace = from.notes.trace;
         to.identity = from.identity.clone();
         to.guest = from.guest.clone();
         to.shadow = Box::new(Shadow {

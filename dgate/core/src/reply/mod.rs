@@ -143,7 +143,7 @@ impl<S: Inner> Service<Request> for Reply<S> {
         Box::pin(async move {
             Ok(answer.await.unwrap_or_else(|error: BoxError| {
                 let error = Error::classify(error);
-                tracing::debug!(exchange.id = ctx.id(), error.kind = error.code(), error.source = error.origin().as_str(), %error, "responded with an error");
+                tracing::debug!(exchange.id = ctx.id(), error.kind = error.code(), error.source = error.origin().as_str(), %error, trace_id = ctx.trace(), "responded with an error");
                 problem(&error, ctx.id())
             }))
         })

@@ -184,8 +184,8 @@ impl Copy {
             let result = tokio::time::timeout(TIMEOUT, work).await;
             match result.unwrap_or_else(|_| Err(ErrorKind::UpstreamTimeout.into())) {
                 Ok(status) if !status.is_server_error() => copy.result = "sent",
-                Ok(status) => tracing::debug!(exchange.id = ctx.id(), %status, "a copy has failed"),
-                Err(error) => tracing::debug!(exchange.id = ctx.id(), %error, "a copy has failed"),
+                Ok(status) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace(), %status, "a copy has failed"),
+                Err(error) => tracing::debug!(exchange.id = ctx.id(), trace_id = ctx.trace(), %error, "a copy has failed"),
             }
         });
     }

@@ -280,6 +280,7 @@ async fn send(
     if let Some(error) = failure.filter(|e| e.origin() != Origin::Client && !ctx.is_discarded()) {
         tracing::warn!(
             exchange.id = ctx.id(),
+            trace_id = ctx.trace(),
             namespace = ctx.route().map(|r| &*r.namespace),
             route = ctx.route().map(|r| &*r.name),
             error.kind = error.code(),

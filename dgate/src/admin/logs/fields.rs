@@ -1,7 +1,8 @@
 //! Writes the fields of tracing events and access records as JSON.
 
-use super::json::{Names, escape, quote};
+use super::json::{NAMES, Names, escape, quote};
 use dgate_core::layer::trace::access::{AccessRecord, Value};
+use dgate_core::layer::trace::policy;
 use std::fmt::{self, Write as _};
 use std::ops::Range;
 use tracing::field::{Field, Visit};
@@ -13,8 +14,8 @@ const LONGEST: usize = 16 << 10;
 pub(super) fn fields_of(record: &AccessRecord) -> String {
     let mut fields = Fields::default();
     fields.string("message", AccessRecord::MESSAGE);
-    record.fields(|name, value| match value {
-        Value::Text(text) => fields.string(name, text),
+    record.fields(&mut |name: &'static str, value: Value<'_>| match value {
+        Value::Text(text) => fields.string(name, &String::from_utf8_lossy(text)),
         Value::Number(number) => fields.plain(name, number),
         Value::Thousandths(number) => fields.plain(name, number as f64 / 1000.0),
         Value::Address(ip) => fields.plain(name, format_args!("\"{ip}\"")),
@@ -27,6 +28,8 @@ pub(super) fn fields_of(record: &AccessRecord) -> String {
 pub(super) struct Fields {
     pub(super) text: String,
     pub(super) names: Names,
+    /// The target of the event.
+    pub(super) target: &'static str,
 }
 
 impl Fields {
@@ -47,8 +50,12 @@ impl Fields {
     /// Writes a value whose `Display` output is valid JSON.
     fn plain(&mut self, field: &str, value: impl fmt::Display) {
         self.name(field);
+        let from = self.text.len();
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{value}");
+        if field == "status" {
+            self.names.status = self.since(from);
+        }
     }
 
     fn string(&mut self, field: &str, value: &str) {
@@ -59,25 +66,27 @@ impl Fields {
         } else {
             Cut::quote(&mut self.text, value);
         }
-        let at = |end: usize| -> Range<u32> {
-            // Beyond 4 GiB the range is empty, so no filter finds the field.
-            match (u32::try_from(from), u32::try_from(end)) {
-                (Ok(from), Ok(end)) => from..end,
-                _ => 0..0,
-            }
-        };
-        match field {
-            "namespace" => self.names.namespace = at(self.text.len()),
-            "route" => self.names.route = at(self.text.len()),
-            "module" => self.names.module = at(self.text.len()),
-            _ => {}
+        if let Some(at) = NAMES.iter().position(|name| *name == field) {
+            self.names.texts[at] = self.since(from);
+        }
+    }
+
+    /// The position of the last value. Beyond 4 GiB it is empty, so no filter finds the field.
+    fn since(&self, from: usize) -> Range<u32> {
+        match (u32::try_from(from), u32::try_from(self.text.len())) {
+            (Ok(from), Ok(end)) => from..end,
+            _ => 0..0,
         }
     }
 }
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.string(field.name(), value);
+        if !policy::restricts(self.target, field.name()) {
+            self.string(field.name(), value);
+        } else if let Some(address) = policy::field(value) {
+            self.string(field.name(), &address);
+        }
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
@@ -101,6 +110,9 @@ impl Visit for Fields {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if NAMES.contains(&field.name()) || policy::restricts(self.target, field.name()) {
+            return self.record_str(field, &format!("{value:?}"));
+        }
         self.name(field.name());
         Cut::quote(&mut self.text, format_args!("{value:?}"));
     }

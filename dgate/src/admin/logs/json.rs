@@ -2,12 +2,22 @@
 
 use std::ops::Range;
 
-/// The positions of these JSON values in the text of a line. An empty range means that there is none.
+/// The fields that filters compare with a text.
+pub(super) const NAMES: [&str; 6] = [
+    "namespace",
+    "route",
+    "module",
+    "exchange.id",
+    "trace_id",
+    "consumer",
+];
+
+/// The positions of JSON values in the text of a line. An empty range means that there is none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
-    pub(super) namespace: Range<u32>,
-    pub(super) route: Range<u32>,
-    pub(super) module: Range<u32>,
+    /// In the order of [`NAMES`].
+    pub(super) texts: [Range<u32>; NAMES.len()],
+    pub(super) status: Range<u32>,
 }
 
 /// Writes a JSON string.

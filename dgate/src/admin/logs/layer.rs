@@ -45,6 +45,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         let mut fields = Fields {
             text: String::with_capacity(384),
             names: Names::default(),
+            target: meta.target(),
         };
         event.record(&mut fields);
         (self.0)(Line::new(level, source, fields.text, fields.names));

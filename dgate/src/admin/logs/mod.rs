@@ -28,7 +28,7 @@ use std::convert::Infallible;
 
 pub(super) async fn logs(call: Call<LogQuery>) -> Answer {
     let (shared, query) = (call.shared, call.query);
-    let filter = Filter::new(query.namespace, query.route, query.module, query.level);
+    let filter = Filter::new(&query);
     let accept = call.head.headers.get(header::ACCEPT);
     let accept = accept.and_then(|v| v.to_str().ok());
     if accept.is_some_and(|a| a.contains("text/event-stream")) {

@@ -1,9 +1,9 @@
 //! Stores the newest log lines in memory, and sends new ones to readers.
 
-use super::json::{Names, quote};
-use crate::admin::messages::Level;
+use super::json::{NAMES, Names, quote};
+use crate::admin::messages::{Level, LogQuery, StatusPattern};
 #[cfg(feature = "cli")]
-use dgate_core::layer::trace::access::AccessRecord;
+use dgate_core::layer::trace::access::{AccessRecord, Text};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -100,7 +100,7 @@ pub(crate) struct Line {
 #[derive(Debug)]
 enum Content {
     /// `"name":value,…`: a JSON object without braces.
-    Json(Box<str>, Names),
+    Json(Box<str>, Box<Names>),
     /// Formatted when it is read, because most records are never read.
     #[cfg(feature = "cli")]
     Access(Box<AccessRecord>),
@@ -113,7 +113,7 @@ impl Line {
             time: SystemTime::now(),
             level,
             source,
-            content: Content::Json(fields.into_boxed_str(), names),
+            content: Content::Json(fields.into_boxed_str(), Box::new(names)),
         }
     }
 
@@ -145,7 +145,7 @@ impl Line {
     /// The memory of the line in bytes.
     pub(crate) fn weight(&self) -> usize {
         match &self.content {
-            Content::Json(fields, _) => fields.len() + OVERHEAD,
+            Content::Json(fields, _) => fields.len() + size_of::<Names>() + OVERHEAD,
             #[cfg(feature = "cli")]
             Content::Access(record) => record.weight() + OVERHEAD,
         }
@@ -155,26 +155,26 @@ impl Line {
 /// Selects lines.
 #[derive(Clone, Debug)]
 pub(super) struct Filter {
-    /// The values as JSON, so that they can be compared with the text of lines.
-    namespace: Option<String>,
-    route: Option<String>,
-    module: Option<String>,
+    /// In the order of [`NAMES`]: each value, and its JSON to compare with the text of lines.
+    texts: [Option<(String, String)>; NAMES.len()],
+    status: Option<StatusPattern>,
     level: Level,
 }
 
 impl Filter {
-    pub(super) fn new(
-        namespace: Option<String>,
-        route: Option<String>,
-        module: Option<String>,
-        level: Option<Level>,
-    ) -> Self {
-        let json = |text: Option<String>| text.as_deref().map(quoted);
+    pub(super) fn new(query: &LogQuery) -> Self {
+        let texts = [
+            &query.namespace,
+            &query.route,
+            &query.module,
+            &query.exchange_id,
+            &query.trace_id,
+            &query.consumer,
+        ];
         Self {
-            namespace: json(namespace),
-            route: json(route),
-            module: json(module),
-            level: level.unwrap_or(Level::Trace),
+            texts: texts.map(|text| text.as_ref().map(|text| (text.clone(), quoted(text)))),
+            status: query.status.clone(),
+            level: query.level.unwrap_or(Level::Trace),
         }
     }
 
@@ -182,24 +182,32 @@ impl Filter {
         if line.level < self.level {
             return false;
         }
+        let status = self.status.as_ref();
         match &line.content {
             Content::Json(fields, names) => {
-                let is = |wanted: &Option<String>, at: &Range<u32>| {
-                    wanted.is_none()
-                        || fields.get(at.start as usize..at.end as usize) == wanted.as_deref()
+                let value = |at: &Range<u32>| {
+                    let value = fields.get(at.start as usize..at.end as usize);
+                    value.unwrap_or_default()
                 };
-                is(&self.namespace, &names.namespace)
-                    && is(&self.route, &names.route)
-                    && is(&self.module, &names.module)
+                let mut texts = self.texts.iter().zip(&names.texts);
+                texts.all(|(wanted, at)| wanted.as_ref().is_none_or(|it| it.1 == value(at)))
+                    && status.is_none_or(|wanted| wanted.matches(value(&names.status)))
             }
             #[cfg(feature = "cli")]
             Content::Access(record) => {
-                let is = |wanted: &Option<String>, name: Option<&str>| {
-                    wanted.is_none() || name.map(quoted) == *wanted
-                };
-                self.module.is_none()
-                    && is(&self.namespace, record.namespace())
-                    && is(&self.route, record.route())
+                let values = [
+                    record.raw(Text::Namespace),
+                    record.raw(Text::Route),
+                    None,
+                    record.raw(Text::Id),
+                    record.raw(Text::Trace),
+                    record.raw(Text::Consumer),
+                ];
+                let mut texts = self.texts.iter().zip(values);
+                let mut digits = itoa::Buffer::new();
+                texts.all(|(wanted, value)| {
+                    (wanted.as_ref()).is_none_or(|it| Some(it.0.as_bytes()) == value)
+                }) && status.is_none_or(|wanted| wanted.matches(digits.format(record.status())))
             }
         }
     }
@@ -402,7 +410,7 @@ mod tests {
     }
 
     fn all() -> Filter {
-        Filter::new(None, None, None, None)
+        Filter::new(&LogQuery::default())
     }
 
     fn count(ring: &LogRing) -> usize {
@@ -428,7 +436,7 @@ mod tests {
         for _ in 0..100 {
             ring.push(line(Origin::Module, &long));
         }
-        assert_eq!(count(&ring), BYTES / ((64 << 10) + 12 + OVERHEAD));
+        assert_eq!(count(&ring), BYTES / line(Origin::Module, &long).weight());
         assert!(ring.0.lock().others.bytes <= BYTES);
     }
 

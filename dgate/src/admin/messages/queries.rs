@@ -162,6 +162,15 @@ pub(crate) struct LogQuery {
     pub(crate) route: Option<String>,
     /// Only lines of this module.
     pub(crate) module: Option<String>,
+    /// Only lines of the request with this id: the `request_id` of an error response.
+    pub(crate) exchange_id: Option<String>,
+    /// Only lines of this trace.
+    pub(crate) trace_id: Option<String>,
+    /// Only lines of this consumer.
+    pub(crate) consumer: Option<String>,
+    /// Only lines with this status, such as `502`, or with a status of this class, such as `5xx`.
+    #[schemars(with = "Option<String>", extend("pattern" = "^[1-9]([0-9]{2}|xx)$"))]
+    pub(crate) status: Option<StatusPattern>,
     /// Minimum level: `trace`, `debug`, `info`, `warn` or `error`.
     pub(crate) level: Option<Level>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
@@ -169,6 +178,29 @@ pub(crate) struct LogQuery {
     /// The `next` of the previous page.
     #[schemars(with = "Option<String>", extend("pattern" = "^[0-9]{1,19}$"))]
     pub(crate) cursor: Option<u64>,
+}
+
+/// A status, or a class of them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct StatusPattern(String);
+
+impl StatusPattern {
+    /// Whether the three digits of a status match.
+    pub(crate) fn matches(&self, status: &str) -> bool {
+        status.len() == 3 && status.starts_with(self.0.trim_end_matches('x'))
+    }
+}
+
+impl TryFrom<String> for StatusPattern {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        match text.as_bytes() {
+            [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] | [b'1'..=b'9', b'x', b'x'] => Ok(Self(text)),
+            _ => Err("expected a status such as `502`, or a class such as `5xx`"),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]

@@ -12,7 +12,7 @@ use super::http::Api;
 use super::output::{Form, Paint, harmless, note, print, record};
 use super::resources::pages;
 use crate::admin::endpoints::LOGS;
-use crate::admin::messages::LogQuery;
+use crate::admin::messages::{LogQuery, StatusPattern};
 
 /// The first fields of a line.
 const FIRST: [&str; 4] = ["time", "level", "kind", "message"];
@@ -38,6 +38,18 @@ pub(in crate::cli) struct Logs {
     /// Only lines of this module
     #[arg(long, value_name = "NAME")]
     module: Option<String>,
+    /// Only lines of the request with this id
+    #[arg(long, value_name = "ID")]
+    exchange_id: Option<String>,
+    /// Only lines of this trace
+    #[arg(long, value_name = "ID")]
+    trace_id: Option<String>,
+    /// Only lines of this consumer
+    #[arg(long, value_name = "NAME")]
+    consumer: Option<String>,
+    /// Only lines with this status, such as 502 or 5xx
+    #[arg(long, value_name = "STATUS", value_parser = |text: &str| StatusPattern::try_from(text.to_owned()))]
+    status: Option<StatusPattern>,
     /// Only lines of this level and above
     #[arg(long, value_name = "LEVEL", value_parser = ["trace", "debug", "info", "warn", "error"])]
     level: Option<String>,
@@ -53,6 +65,10 @@ impl Logs {
             namespace: self.namespace.clone(),
             route: self.route.clone(),
             module: self.module.clone(),
+            exchange_id: self.exchange_id.clone(),
+            trace_id: self.trace_id.clone(),
+            consumer: self.consumer.clone(),
+            status: self.status.clone(),
             level: level.and_then(|level| serde_json::from_value(level).ok()),
             ..LogQuery::default()
         };

@@ -1,53 +1,61 @@
-//! Formats access records as `tracing_subscriber` formats all other lines, as text or JSON.
+//! Formats access records.
+//!
+//! Most of them are short and have nothing to escape. As text or JSON, those are written directly, which is several
+//! times faster than [`Style::write`] and gives the same line.
 
-use dgate_core::layer::trace::access::{AccessRecord, Value};
+use super::combined;
+use super::line::Style;
+use super::record::Record;
+use crate::config::LogFormat;
+use dgate_core::layer::trace::access::{AccessRecord, Value, Visitor};
 use std::io::Write;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
+/// With texts up to this size, a line is below its limit.
+const SHORT: usize = 6 << 10;
+
 /// Writes the lines of access records. Results of writes are ignored, because writing to a vector cannot fail.
 pub(super) struct Format {
-    json: bool,
+    style: Style,
     /// The second of the last line, and its text.
     second: Option<u64>,
     date: String,
 }
 
 impl Format {
-    pub(super) fn new(json: bool) -> Self {
+    pub(super) fn new(style: Style) -> Self {
         Self {
-            json,
+            style,
             second: None,
             date: String::new(),
         }
     }
 
     pub(super) fn line(&mut self, out: &mut Vec<u8>, time: SystemTime, record: &AccessRecord) {
-        if self.json {
-            out.extend_from_slice(br#"{"timestamp":""#);
-            self.time(out, time);
-            out.extend_from_slice(br#"","level":"INFO","message":"#);
-            self.value(out, Value::Text(AccessRecord::MESSAGE));
-            record.fields(|name, value| {
-                out.extend_from_slice(b",\"");
-                out.extend_from_slice(name.as_bytes());
-                out.extend_from_slice(b"\":");
-                self.value(out, value);
-            });
-            out.extend_from_slice(br#","target":"dgate::access"}"#);
-        } else {
-            self.time(out, time);
-            out.extend_from_slice(b"  INFO dgate::access: ");
-            out.extend_from_slice(AccessRecord::MESSAGE.as_bytes());
-            record.fields(|name, value| {
-                out.push(b' ');
-                out.extend_from_slice(name.as_bytes());
-                out.push(b'=');
-                self.value(out, value);
-            });
+        let texts = record.all_texts();
+        let direct = texts.len() <= SHORT && is_plain(texts);
+        match self.style.format {
+            LogFormat::Combined => combined::write(out, time, record),
+            LogFormat::Json if direct => {
+                out.extend_from_slice(br#"{"timestamp":""#);
+                self.time(out, time);
+                out.extend_from_slice(br#"","level":"INFO","severity":"INFO","message":""#);
+                out.extend_from_slice(AccessRecord::MESSAGE.as_bytes());
+                out.push(b'"');
+                record.fields(&mut Direct::<true>(out));
+                out.extend_from_slice(b",\"target\":\"dgate::access\"}\n");
+            }
+            LogFormat::Text if direct && !self.style.color => {
+                self.time(out, time);
+                out.extend_from_slice(b"  INFO dgate::access: ");
+                out.extend_from_slice(AccessRecord::MESSAGE.as_bytes());
+                record.fields(&mut Direct::<false>(out));
+                out.push(b'\n');
+            }
+            _ => self.style.write(out, &Record::of_access(time, record)),
         }
-        out.push(b'\n');
     }
 
     fn time(&mut self, out: &mut Vec<u8>, time: SystemTime) {
@@ -62,42 +70,60 @@ impl Format {
         out.extend_from_slice(&digits::<6>(since.subsec_micros().into()));
         out.push(b'Z');
     }
+}
 
-    fn value(&self, out: &mut Vec<u8>, value: Value<'_>) {
+/// Writes fields that have nothing to escape, as JSON or as text.
+struct Direct<'a, const JSON: bool>(&'a mut Vec<u8>);
+
+impl<const JSON: bool> Visitor for Direct<'_, JSON> {
+    #[inline(always)]
+    fn field(&mut self, name: &'static str, value: Value<'_>) {
+        let out = &mut *self.0;
+        let quoted = matches!(value, Value::Text(_)) || JSON && matches!(value, Value::Address(_));
+        let (before, after): (&[u8], &[u8]) = match (JSON, quoted) {
+            (true, true) => (b",\"", b"\":\""),
+            (true, false) => (b",\"", b"\":"),
+            (false, true) => (b" ", b"=\""),
+            (false, false) => (b" ", b"="),
+        };
+        // The compiler joins these constants, so that the vector checks its space once.
+        let mut start = [0; 32];
+        let (at_name, at_after) = (before.len(), before.len() + name.len());
+        start[..at_name].copy_from_slice(before);
+        start[at_name..at_after].copy_from_slice(name.as_bytes());
+        start[at_after..at_after + after.len()].copy_from_slice(after);
+        out.extend_from_slice(&start[..at_after + after.len()]);
         match value {
-            Value::Text(text) if is_plain(text) => {
-                out.push(b'"');
-                out.extend_from_slice(text.as_bytes());
-                out.push(b'"');
-            }
-            Value::Text(text) if self.json => _ = serde_json::to_writer(out, text),
-            Value::Text(text) => _ = write!(out, "{text:?}"),
+            Value::Text(text) => out.extend_from_slice(text),
             Value::Number(value) => number(out, value),
-            Value::Thousandths(value) => {
-                number(out, value / 1000);
-                out.push(b'.');
-                let places = digits::<3>(value);
-                let last = places.iter().rposition(|digit| *digit != b'0');
-                out.extend_from_slice(&places[..=last.unwrap_or(0)]);
-            }
-            Value::Address(ip) if self.json => {
-                out.push(b'"');
-                address(out, ip);
-                out.push(b'"');
-            }
+            Value::Thousandths(value) => thousandths(out, value),
             Value::Address(ip) => address(out, ip),
+        }
+        if quoted {
+            out.push(b'"');
         }
     }
 }
 
 /// Whether neither format escapes a character of the text. The loop has no early exit, so that it is vectorized.
-fn is_plain(text: &str) -> bool {
+fn is_plain(text: &[u8]) -> bool {
     let plain = |b: u8| (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\');
-    text.bytes().fold(true, |all, b| all & plain(b))
+    text.iter().fold(true, |all, b| all & plain(*b))
+}
+
+fn thousandths(out: &mut Vec<u8>, value: u64) {
+    number(out, value / 1000);
+    let [first, second, third] = digits::<3>(value);
+    out.extend_from_slice(&[b'.', first, second, third]);
+    let zeros = usize::from(third == b'0') + usize::from(third == b'0' && second == b'0');
+    out.truncate(out.len() - zeros);
 }
 
 fn number(out: &mut Vec<u8>, value: u64) {
-    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+    match value {
+        0..10 => out.push(b'0' + value as u8),
+        _ => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
+    }
 }
 
 /// The last `N` decimal digits.
@@ -131,7 +157,7 @@ mod tests {
     fn latencies_look_like_floats() {
         for micros in (0..2100).chain([86_400_000_001]) {
             let mut out = Vec::new();
-            Format::new(false).value(&mut out, Value::Thousandths(micros));
+            thousandths(&mut out, micros);
             assert_eq!(out, format!("{:?}", micros as f64 / 1000.0).into_bytes());
         }
     }

@@ -3,23 +3,37 @@
 //!
 //! All lines pass through one [`Queue`]. Access records go there directly, and other lines through `tracing`.
 
+mod combined;
+mod ecs;
+mod escape;
+mod event;
+mod filter;
 mod format;
+mod line;
 mod output;
 mod queue;
+mod record;
 
 use crate::admin::{LogLayer, LogRing};
-use crate::config::{LogConfig, LogFormat, LogLevel};
+use crate::config::{LogConfig, LogFormat};
 use crate::gateway::StartError;
 use dgate_core::layer::trace::access::divert;
+use dgate_core::layer::trace::policy;
+use event::Events;
+use filter::ByTarget;
 use format::Format;
+use line::Style;
 use queue::{Entry, Queue};
-use std::io::IsTerminal;
+use record::{Item, Record};
+use std::io::{IsTerminal, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::SystemTime;
-use tracing::level_filters::LevelFilter;
-use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
+
+/// Whether the subscriber of the process is that of [`init`].
+static INSTALLED: AtomicBool = AtomicBool::new(false);
 
 /// Writes the waiting lines when it is dropped.
 pub(crate) struct Guard(Arc<Queue>);
@@ -32,22 +46,18 @@ impl Drop for Guard {
 
 /// Starts logging. If the program has installed a subscriber, that one gets all lines instead.
 pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
-    let json = matches!(config.format, LogFormat::Json);
-    let color = !json
-        && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
-        && std::io::stderr().is_terminal();
-    let ring = LogRing::default();
-    let queue = Queue::start(Format::new(json), ring.clone()).map_err(StartError::io("log"))?;
-    let layer = tracing_subscriber::fmt::layer().with_writer(queue.clone());
-    let layer = match config.format {
-        LogFormat::Json => layer
-            .json()
-            .flatten_event(true)
-            .with_current_span(false)
-            .with_span_list(false)
-            .boxed(),
-        _ => layer.with_ansi(color).boxed(),
+    let terminal = std::io::stderr().is_terminal();
+    let style = Style {
+        format: config.format,
+        terminal,
+        color: terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
     };
+    let ring = LogRing::default();
+    let queue = Queue::start(Format::new(style), ring.clone()).map_err(StartError::io("log"))?;
+    let layer = tracing_subscriber::fmt::layer()
+        .with_ansi(false)
+        .with_writer(queue.clone())
+        .event_format(Events(style));
     let own = queue.clone();
     ring.count_unwritten(move || own.dropped());
     let own = queue.clone();
@@ -55,57 +65,36 @@ pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
     let own = queue.clone();
     let memory = LogLayer::new(move |line| own.push(Entry::Kept(Box::new(line))));
     let done = tracing_subscriber::registry()
-        .with(layer.with_filter(written(config)))
-        .with(memory.with_filter(kept(config)))
+        .with(layer.with_filter(ByTarget::WRITTEN))
+        .with(memory.with_filter(ByTarget::KEPT))
         .try_init();
-    // `Format` has no colors. A terminal is slower than the subscriber anyway.
-    if done.is_ok() && config.access && !color {
+    if done.is_ok() {
+        INSTALLED.store(true, Relaxed);
+        apply(config);
         let own = queue.clone();
         divert(move |record| own.push(Entry::Access(SystemTime::now(), record)));
     }
     Ok((Guard(queue), ring))
 }
 
-/// The filter for stderr.
-fn written(config: &LogConfig) -> Targets {
-    Targets::new()
-        .with_default(level(config.level))
-        // It reports each lost message as an error. `dgate::cluster` has what matters.
-        .with_target("openraft", raft(config.level))
-        .with_target("dgate::access", access(config))
-}
-
-/// The filter for the lines in memory, independent of stderr. Both filters depend only on targets and levels, so
-/// tracing evaluates them once per call site. A disabled line costs only the check of a flag.
-fn kept(config: &LogConfig) -> Targets {
-    let level = level(config.level);
-    Targets::new()
-        .with_target("dgate", LevelFilter::WARN)
-        .with_target("dgate::module", level.max(LevelFilter::DEBUG))
-        .with_target("dgate::access", access(config))
-}
-
-fn raft(configured: LogLevel) -> LevelFilter {
-    match configured {
-        LogLevel::Trace | LogLevel::Debug => LevelFilter::INFO,
-        _ => LevelFilter::OFF,
+/// Applies the settings that can change while the gateway runs: all except the format.
+pub(crate) fn apply(config: &LogConfig) {
+    if INSTALLED.load(Relaxed) {
+        let share = config.access.then_some(config.sample.0);
+        policy::set(share, config.client.into());
+        filter::set_level(config.level);
     }
 }
 
-fn access(config: &LogConfig) -> LevelFilter {
-    if config.access {
-        LevelFilter::INFO
-    } else {
-        LevelFilter::OFF
+/// Writes the error that ends the process to stderr at once, as one record. It needs no [`init`].
+pub(crate) fn fatal(format: LogFormat, error: &str, hint: Option<&str>) {
+    let mut record = Record::new(SystemTime::now(), tracing::Level::ERROR, "dgate");
+    record.add("message", Item::Bare(error.into()));
+    if let Some(hint) = hint {
+        record.add("hint", Item::Quoted(hint.into()));
     }
-}
-
-fn level(level: LogLevel) -> LevelFilter {
-    match level {
-        LogLevel::Trace => LevelFilter::TRACE,
-        LogLevel::Debug => LevelFilter::DEBUG,
-        LogLevel::Info => LevelFilter::INFO,
-        LogLevel::Warn => LevelFilter::WARN,
-        LogLevel::Error => LevelFilter::ERROR,
-    }
+    let mut out = Vec::new();
+    Style::plain(format).write(&mut out, &record);
+    // There is no other place to report the error.
+    let _ = std::io::stderr().write_all(&out);
 }

@@ -5,16 +5,22 @@
 //!
 //! This module is public for the package `dgate` only.
 
-use crate::body::Request;
-use crate::error::ErrorKind;
+use super::policy;
+use crate::body::{Request, observe};
+use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use http::{StatusCode, header};
+use http::{HeaderValue, StatusCode, Version, header};
+use http_body::Body as _;
+use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
+use tokio::time::Instant;
 
-/// Space for the request id and for names of a usual length.
-const NAMES: usize = 72;
+/// Space for the method, the ids, the endpoint, and names of a usual length.
+const NAMES: usize = 136;
 
 type Sink = Box<dyn Fn(Box<AccessRecord>) + Send + Sync>;
 
@@ -25,24 +31,43 @@ pub fn divert(sink: impl Fn(Box<AccessRecord>) + Send + Sync + 'static) {
     let _ = SINK.set(Box::new(sink));
 }
 
-/// The start and the end of a value in [`AccessRecord::texts`].
-type Place = Option<(u32, u32)>;
+/// The texts of a record.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "they are the fields of the access log")]
+pub enum Text {
+    Method,
+    Host,
+    Path,
+    UserAgent,
+    Referer,
+    Detail,
+    Id,
+    Trace,
+    Namespace,
+    Route,
+    Consumer,
+    Service,
+    Endpoint,
+}
+
+const TEXTS: usize = Text::Endpoint as usize + 1;
 
 /// What the log says about a request.
 #[derive(Debug, Default)]
 pub struct AccessRecord {
     /// Copies of all texts. A part of the request head would keep the whole read buffer of its connection in memory.
-    texts: String,
-    id: Place,
-    method: Place,
-    host: Place,
-    path: Place,
-    namespace: Place,
-    route: Place,
-    consumer: Place,
+    /// They are not checked for UTF-8, which would take longer than the copy.
+    texts: Vec<u8>,
+    /// The start and the end of each [`Text`]. An empty one is absent.
+    places: [(u32, u32); TEXTS],
     client: Option<IpAddr>,
-    attempt: u64,
+    version: Option<Version>,
+    attempt: u32,
     revision: u64,
+    request_bytes: u64,
+    /// Counts a request body of unknown length.
+    received: Option<Arc<AtomicU64>>,
+    upstream_micros: Option<u64>,
     outcome: Outcome,
 }
 
@@ -56,11 +81,22 @@ pub(super) struct Outcome {
     pub(super) error: Option<ErrorKind>,
 }
 
+/// The parts of a request head that the log names. An empty one is unknown.
+#[derive(Default)]
+pub(super) struct Head<'a> {
+    pub(super) method: &'a [u8],
+    pub(super) host: &'a [u8],
+    pub(super) path: &'a [u8],
+    pub(super) user_agent: &'a [u8],
+    pub(super) referer: &'a [u8],
+    pub(super) version: Option<Version>,
+}
+
 /// The value of a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'a> {
-    /// Any text.
-    Text(&'a str),
+    /// Any text. That of a header may be invalid UTF-8.
+    Text(&'a [u8]),
     /// An integer.
     Number(u64),
     /// A number with three decimal places, multiplied by 1000.
@@ -69,110 +105,262 @@ pub enum Value<'a> {
     Address(IpAddr),
 }
 
+/// Takes the fields of a record. Unlike a closure, it can be inlined for each field, whose name is then a constant.
+pub trait Visitor {
+    /// Takes a field that has a value.
+    fn field(&mut self, name: &'static str, value: Value<'_>);
+}
+
+impl<F: FnMut(&'static str, Value<'_>)> Visitor for F {
+    fn field(&mut self, name: &'static str, value: Value<'_>) {
+        self(name, value);
+    }
+}
+
 impl AccessRecord {
     /// The message of every record.
     pub const MESSAGE: &str = "answered";
 
-    /// Starts the record of a request. `None` if access records are not logged.
-    pub(super) fn begin(req: &Request) -> Option<Box<Self>> {
-        if SINK.get().is_none() && !tracing::enabled!(target: "dgate::access", tracing::Level::INFO)
-        {
-            return None;
+    /// Whether access records are logged.
+    #[inline]
+    pub(super) fn is_wanted() -> bool {
+        match SINK.get() {
+            Some(_) => policy::is_on(),
+            None => tracing::enabled!(target: "dgate::access", tracing::Level::INFO),
         }
-        let host = req.headers().get(header::HOST);
-        let host = host
-            .and_then(|h| h.to_str().ok())
-            .or_else(|| req.uri().host());
-        let path = req.uri().path();
-        let mut record = Box::<Self>::default();
-        record.texts = String::with_capacity(host.map_or(0, str::len) + path.len() + NAMES);
-        record.method = record.keep(req.method().as_str());
-        record.host = host.and_then(|host| record.keep(host));
-        record.path = record.keep(path);
-        Some(record)
+    }
+
+    /// Starts the record of a request.
+    pub(super) fn begin(req: &Request) -> Box<Self> {
+        let headers = req.headers();
+        let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
+        let user_agent = headers.get(header::USER_AGENT).map(HeaderValue::as_bytes);
+        let referer = headers.get(header::REFERER).map(HeaderValue::as_bytes);
+        Self::of(&Head {
+            method: req.method().as_str().as_bytes(),
+            host: host.unwrap_or_else(|| req.uri().host().unwrap_or_default().as_bytes()),
+            path: req.uri().path().as_bytes(),
+            user_agent: user_agent.unwrap_or_default(),
+            referer: without_query(referer.unwrap_or_default()),
+            version: Some(req.version()),
+        })
+    }
+
+    #[inline]
+    pub(super) fn of(head: &Head<'_>) -> Box<Self> {
+        let size = head.host.len() + head.path.len() + head.user_agent.len() + head.referer.len();
+        let mut record = Box::new(Self {
+            texts: Vec::with_capacity(size + NAMES),
+            version: head.version,
+            ..Self::default()
+        });
+        record.keep(Text::Method, head.method);
+        record.keep(Text::Host, head.host);
+        record.keep(Text::Path, head.path);
+        record.keep(Text::UserAgent, head.user_agent);
+        record.keep(Text::Referer, head.referer);
+        record
+    }
+
+    /// Takes the declared length of the request body, or counts its bytes.
+    #[inline]
+    pub(super) fn measure(&mut self, req: &mut Request) {
+        if let Some(length) = req.body().size_hint().exact() {
+            self.request_bytes = length;
+        } else if !req.body().is_end_stream() {
+            let received = self.received.insert(Arc::default()).clone();
+            observe(req.body_mut(), move |polled, _| {
+                if let Poll::Ready(Some(Ok(frame))) = polled
+                    && let Some(data) = frame.data_ref()
+                {
+                    received.fetch_add(data.len() as u64, Relaxed);
+                }
+            });
+        }
+    }
+
+    /// Keeps the text that the client reads about an error.
+    #[cold]
+    pub(super) fn explain(&mut self, ctx: &Exchange, error: &Error) {
+        let detail = policy::text(error.public_detail(), ctx.client_ip());
+        self.keep(Text::Detail, detail.as_bytes());
+    }
+
+    #[cold]
+    fn add_refusal(&mut self, refusal: &str) {
+        let detail = match self.text(Text::Detail) {
+            Some(error) => format!("{error}; {refusal}"),
+            None => refusal.to_owned(),
+        };
+        self.keep(Text::Detail, detail.as_bytes());
     }
 
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
-        self.id = self.keep(ctx.id());
-        if let Some(route) = ctx.route() {
-            self.namespace = self.keep(&route.namespace);
-            self.route = self.keep(&route.name);
-        } else if let Some(namespace) = ctx.namespace() {
-            self.namespace = self.keep(&namespace);
+        let refusal = ctx.noted_refusal();
+        let failed =
+            || outcome.error.is_some() || outcome.status.as_u16() >= 400 || refusal.is_some();
+        if !policy::takes(failed) {
+            return;
         }
-        self.consumer = ctx.identity().and_then(|who| self.keep(who.name.as_str()));
-        self.client = ctx.client_ip();
-        self.attempt = ctx.attempt().into();
+        if let Some(refusal) = refusal {
+            self.add_refusal(refusal);
+        }
+        self.keep(Text::Id, ctx.id_value().as_bytes());
+        if let Some(trace) = ctx.trace_id() {
+            self.keep(Text::Trace, &trace);
+        }
+        if let Some(route) = ctx.route() {
+            self.keep(Text::Namespace, route.namespace.as_bytes());
+            self.keep(Text::Route, route.name.as_bytes());
+            if let Some(service) = &route.service {
+                self.keep(Text::Service, service.as_bytes());
+            }
+        } else if let Some(namespace) = ctx.namespace() {
+            self.keep(Text::Namespace, namespace.as_bytes());
+        }
+        if let Some(who) = ctx.identity() {
+            self.keep(Text::Consumer, who.name.as_str().as_bytes());
+        }
+        if let Some(last) = &*ctx.last_attempt() {
+            let start = self.texts.len();
+            last.endpoint.write_name(last.configured, &mut self.texts);
+            self.mark(Text::Endpoint, start);
+            let ended = last.ended.unwrap_or_else(Instant::now);
+            self.upstream_micros = Some(micros(ended - last.begun));
+        }
+        if let Some(received) = self.received.take() {
+            self.request_bytes = received.load(Relaxed);
+        }
+        self.client = ctx.client_ip().and_then(policy::address);
+        self.attempt = ctx.attempt();
         self.revision = ctx.revision();
         self.outcome = outcome;
-        if let Some(sink) = SINK.get() {
-            return sink(self);
+        match SINK.get() {
+            Some(sink) => sink(self),
+            None => self.emit(),
         }
-        // The same fields as in `fields`. A test compares the two.
+    }
+
+    /// Has the same fields as [`Self::fields`]. A test compares the two.
+    fn emit(&self) {
+        let text = |which| self.text(which);
         tracing::info!(
             target: "dgate::access",
             client = self.client.map(tracing::field::display),
-            exchange.id = self.text(self.id),
-            method = self.text(self.method),
-            host = self.text(self.host),
-            path = self.text(self.path),
+            exchange.id = text(Text::Id).as_deref(),
+            method = text(Text::Method).as_deref(),
+            host = text(Text::Host).as_deref(),
+            path = text(Text::Path).as_deref(),
             status = self.outcome.status.as_u16(),
             bytes = self.outcome.bytes,
-            latency_ms = self.outcome.latency.as_micros() as f64 / 1000.0,
-            namespace = self.namespace(),
-            route = self.route(),
-            consumer = self.text(self.consumer),
+            latency_ms = micros(self.outcome.latency) as f64 / 1000.0,
+            namespace = text(Text::Namespace).as_deref(),
+            route = text(Text::Route).as_deref(),
+            consumer = text(Text::Consumer).as_deref(),
             attempt = self.attempt,
             revision = self.revision,
             rollout = self.outcome.rollout,
             error.kind = self.outcome.error.map(ErrorKind::code),
+            error.detail = text(Text::Detail).as_deref(),
+            service = text(Text::Service).as_deref(),
+            endpoint = text(Text::Endpoint).as_deref(),
+            upstream_ms = self.upstream_micros.map(|micros| micros as f64 / 1000.0),
+            request_bytes = self.request_bytes,
+            protocol = self.protocol(),
+            user_agent = text(Text::UserAgent).as_deref(),
+            referer = text(Text::Referer).as_deref(),
+            trace_id = text(Text::Trace).as_deref(),
             "{}",
             Self::MESSAGE
         );
     }
 
-    /// Calls `each` with every field that has a value.
+    /// Passes every field that has a value to `visitor`.
     #[inline]
-    pub fn fields(&self, mut each: impl FnMut(&'static str, Value<'_>)) {
-        let text = |place| self.text(place).map(Value::Text);
+    pub fn fields(&self, visitor: &mut impl Visitor) {
+        macro_rules! fields {
+            ($($name:literal $kind:ident $value:expr;)*) => {
+                $(if let Some(value) = $value {
+                    visitor.field($name, Value::$kind(value));
+                })*
+            };
+        }
         let outcome = &self.outcome;
-        let latency = u64::try_from(outcome.latency.as_micros()).unwrap_or(u64::MAX);
-        let fields = [
-            ("client", self.client.map(Value::Address)),
-            ("exchange.id", text(self.id)),
-            ("method", text(self.method)),
-            ("host", text(self.host)),
-            ("path", text(self.path)),
-            (
-                "status",
-                Some(Value::Number(outcome.status.as_u16().into())),
-            ),
-            ("bytes", Some(Value::Number(outcome.bytes))),
-            ("latency_ms", Some(Value::Thousandths(latency))),
-            ("namespace", text(self.namespace)),
-            ("route", text(self.route)),
-            ("consumer", text(self.consumer)),
-            ("attempt", Some(Value::Number(self.attempt))),
-            ("revision", Some(Value::Number(self.revision))),
-            ("rollout", outcome.rollout.map(Value::Number)),
-            ("error.kind", outcome.error.map(|e| Value::Text(e.code()))),
-        ];
-        for &(name, value) in &fields {
-            if let Some(value) = value {
-                each(name, value);
-            }
+        fields! {
+            "client" Address self.client;
+            "exchange.id" Text self.raw(Text::Id);
+            "method" Text self.raw(Text::Method);
+            "host" Text self.raw(Text::Host);
+            "path" Text self.raw(Text::Path);
+            "status" Number Some(self.status().into());
+            "bytes" Number Some(outcome.bytes);
+            "latency_ms" Thousandths Some(micros(outcome.latency));
+            "namespace" Text self.raw(Text::Namespace);
+            "route" Text self.raw(Text::Route);
+            "consumer" Text self.raw(Text::Consumer);
+            "attempt" Number Some(self.attempt.into());
+            "revision" Number Some(self.revision);
+            "rollout" Number outcome.rollout;
+            "error.kind" Text outcome.error.map(|kind| kind.code().as_bytes());
+            "error.detail" Text self.raw(Text::Detail);
+            "service" Text self.raw(Text::Service);
+            "endpoint" Text self.raw(Text::Endpoint);
+            "upstream_ms" Thousandths self.upstream_micros;
+            "request_bytes" Number Some(self.request_bytes);
+            "protocol" Text self.protocol().map(str::as_bytes);
+            "user_agent" Text self.raw(Text::UserAgent);
+            "referer" Text self.raw(Text::Referer);
+            "trace_id" Text self.raw(Text::Trace);
         }
     }
 
-    /// The namespace of the route, or the one in which the request has none.
-    pub fn namespace(&self) -> Option<&str> {
-        self.text(self.namespace)
+    /// One of the texts.
+    #[inline(always)]
+    pub fn raw(&self, which: Text) -> Option<&[u8]> {
+        let (start, end) = self.places[which as usize];
+        if start == end {
+            return None;
+        }
+        self.texts.get(start as usize..end as usize)
     }
 
-    /// The name of the route.
-    pub fn route(&self) -> Option<&str> {
-        self.text(self.route)
+    /// One of the texts, with U+FFFD for invalid UTF-8.
+    pub fn text(&self, which: Text) -> Option<Cow<'_, str>> {
+        self.raw(which).map(String::from_utf8_lossy)
+    }
+
+    /// All texts that come from outside, so that they can be checked at once.
+    pub fn all_texts(&self) -> &[u8] {
+        &self.texts
+    }
+
+    /// The client address, as far as the log may show it.
+    pub fn client(&self) -> Option<IpAddr> {
+        self.client
+    }
+
+    /// The status of the response.
+    #[inline]
+    pub fn status(&self) -> u16 {
+        self.outcome.status.as_u16()
+    }
+
+    /// The size of the response body.
+    pub fn bytes(&self) -> u64 {
+        self.outcome.bytes
+    }
+
+    /// The version of HTTP, as nginx and Apache write it.
+    #[inline]
+    pub fn protocol(&self) -> Option<&'static str> {
+        Some(match self.version? {
+            Version::HTTP_09 => "HTTP/0.9",
+            Version::HTTP_10 => "HTTP/1.0",
+            Version::HTTP_2 => "HTTP/2.0",
+            Version::HTTP_3 => "HTTP/3.0",
+            _ => "HTTP/1.1",
+        })
     }
 
     /// The memory of the record in bytes.
@@ -180,14 +368,30 @@ impl AccessRecord {
         size_of::<Self>() + self.texts.capacity()
     }
 
-    fn keep(&mut self, text: &str) -> Place {
-        let start = u32::try_from(self.texts.len()).ok()?;
-        self.texts.push_str(text);
-        Some((start, u32::try_from(self.texts.len()).ok()?))
+    #[inline(always)]
+    fn keep(&mut self, which: Text, text: &[u8]) {
+        if !text.is_empty() {
+            let start = self.texts.len();
+            self.texts.extend_from_slice(text);
+            self.mark(which, start);
+        }
     }
 
-    fn text(&self, place: Place) -> Option<&str> {
-        let (start, end) = place?;
-        self.texts.get(start as usize..end as usize)
+    /// The limits of request heads are far below 4 GiB. Beyond that, a text would be wrong, but nothing would panic.
+    #[inline(always)]
+    fn mark(&mut self, which: Text, start: usize) {
+        self.places[which as usize] = (start as u32, self.texts.len() as u32);
     }
+}
+
+/// A URL without its query and fragment, which may contain tokens.
+pub(super) fn without_query(url: &[u8]) -> &[u8] {
+    let end = url.iter().position(|byte| matches!(byte, b'?' | b'#'));
+    &url[..end.unwrap_or(url.len())]
+}
+
+#[inline]
+fn micros(time: Duration) -> u64 {
+    let whole = time.as_secs().wrapping_mul(1_000_000);
+    whole.wrapping_add(time.subsec_micros().into())
 }

@@ -6,6 +6,12 @@
 
 #[doc(hidden)]
 pub mod access;
+mod failure;
+#[doc(hidden)]
+pub mod policy;
+#[doc(hidden)]
+pub mod rate;
+mod rejected;
 #[doc(hidden)]
 pub mod shutdown;
 
@@ -14,9 +20,10 @@ use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, random_u128, write_hex};
 use crate::pipeline::Inner;
 use crate::reply::{problem, problem_exposed};
-use access::{AccessRecord, Outcome};
+use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
+use failure::Failed;
 use http::header::Entry;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use http_body::Body as _;
@@ -92,7 +99,7 @@ impl<S: Inner> Service<Request> for Trace<S> {
         let record = if recorded {
             Record::silent(ctx)
         } else {
-            Record::new(ctx, &req)
+            Record::new(ctx, &req).measure(&mut req)
         };
         Tracing {
             record: Some(record),
@@ -156,12 +163,18 @@ pub fn begin(req: &mut Request, client: Client) -> Exchange {
             traceparent(known.unwrap_or_else(random_u128))
         }))
     };
-    match headers.entry(TRACEPARENT) {
-        Entry::Occupied(known) if valid_traceparent(known.get().as_bytes()) => {}
-        Entry::Occupied(mut broken) => drop(broken.insert(trace())),
-        Entry::Vacant(absent) => drop(absent.insert(trace())),
-    }
-    Exchange::with_id(id, client)
+    let parent = match headers.entry(TRACEPARENT) {
+        Entry::Occupied(mut known) => {
+            if !valid_traceparent(known.get().as_bytes()) {
+                known.insert(trace());
+            }
+            known.into_mut()
+        }
+        Entry::Vacant(absent) => absent.insert(trace()),
+    };
+    let trace_id = parent.as_bytes().get(3..35);
+    let trace_id = trace_id.and_then(|id| id.try_into().ok());
+    Exchange::with_id(id, client).with_trace(trace_id)
 }
 
 /// A new trace that is not sampled.
@@ -220,18 +233,47 @@ pub struct Record {
     /// The server drops the body of the response, because the method is HEAD.
     bodiless: bool,
     access: Option<Box<AccessRecord>>,
+    /// The method and the path for the record of a failure, if there is no access record.
+    line: Option<Box<str>>,
 }
 
 impl Record {
-    /// Starts the record. It keeps the request head only if access records are logged.
+    /// Starts the record. It keeps more than the method and the path only if access records are logged.
     pub fn new(ctx: Exchange, req: &Request) -> Self {
+        let access = AccessRecord::is_wanted().then(|| AccessRecord::begin(req));
+        let line = || {
+            [req.method().as_str(), " ", req.uri().path()]
+                .concat()
+                .into()
+        };
         Self {
             ctx,
             written: false,
             exposed: false,
             bodiless: req.method() == Method::HEAD,
-            access: AccessRecord::begin(req),
+            line: access.is_none().then(line),
+            access,
         }
+    }
+
+    /// Adds the size of the request body to the record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn measure(mut self, req: &mut Request) -> Self {
+        if let Some(access) = &mut self.access {
+            access.measure(req);
+        }
+        self
+    }
+
+    /// Counts and logs a request whose head was rejected before it had an exchange. `head` is what has arrived of it, and
+    /// `bytes` is the size of the response body.
+    #[doc(hidden)]
+    pub fn rejected(client: Client, head: &[u8], error: &Error, bytes: u64) {
+        let mut record = Self::silent(Exchange::new(client));
+        record.access = AccessRecord::is_wanted().then(|| AccessRecord::of(&rejected::read(head)));
+        record.explain(error);
+        record.write(error.status(), bytes, Some(error.kind()));
     }
 
     /// A record that only turns errors into responses.
@@ -242,6 +284,7 @@ impl Record {
             exposed: false,
             bodiless: false,
             access: None,
+            line: None,
         }
     }
 
@@ -262,16 +305,18 @@ impl Record {
         if !self.written
             && let Some(cause) = self.ctx.take_failure()
         {
-            log(&self.ctx, &cause);
+            let status = result.as_ref().map(|response| response.status()).ok();
+            self.failed(status.unwrap_or(cause.status()), |it| it.log(&cause));
             // A layer may have replaced the response with a successful one.
-            let failed = result
-                .as_ref()
-                .is_ok_and(|res| res.status().as_u16() >= 400);
-            error = failed.then(|| cause.kind());
+            if status.is_some_and(|status| status.as_u16() >= 400) {
+                error = Some(cause.kind());
+                self.explain(&cause);
+            }
         }
         let mut response = result.unwrap_or_else(|cause| {
             let cause = Error::classify(cause);
-            log(&self.ctx, &cause);
+            self.failed(cause.status(), |it| it.log(&cause));
+            self.explain(&cause);
             let answer = if self.exposed {
                 problem_exposed
             } else {
@@ -301,6 +346,26 @@ impl Record {
             exact,
             expected,
         })
+    }
+
+    /// Calls `log` with what the record of a failure says about the request.
+    #[cold]
+    fn failed(&self, status: StatusCode, log: impl FnOnce(Failed<'_>)) {
+        let text = |which| self.access.as_ref()?.text(which);
+        let (method, path) = (text(Text::Method), text(Text::Path));
+        let line = self.line.as_ref().and_then(|line| line.split_once(' '));
+        log(Failed {
+            ctx: &self.ctx,
+            method: method.as_deref().or(line.map(|line| line.0)),
+            path: path.as_deref().or(line.map(|line| line.1)),
+            status,
+        });
+    }
+
+    fn explain(&mut self, error: &Error) {
+        if let Some(access) = &mut self.access {
+            access.explain(&self.ctx, error);
+        }
     }
 
     /// The number of bytes after which the server drops a body of unknown size.
@@ -361,33 +426,6 @@ impl Drop for Record {
     }
 }
 
-/// Logs the reason for an error response: errors of clients at debug, bugs of the gateway at error, all others at warn.
-fn log(ctx: &Exchange, error: &Error) {
-    use crate::error::Origin;
-    macro_rules! event {
-        ($level:ident) => {
-            tracing::$level!(
-                exchange.id = ctx.id(),
-                namespace = ctx.namespace().as_deref(),
-                route = ctx.route().map(|r| &*r.name),
-                error.kind = error.code(),
-                error.source = error.origin().as_str(),
-                upstream = error.upstream(),
-                attempts = error.attempts(),
-                %error,
-                "request failed"
-            )
-        };
-    }
-    match (error.origin(), error.kind()) {
-        // Many clients do not show the response, which names the limit to raise.
-        (_, ErrorKind::BodyTooLarge) => event!(info),
-        (Origin::Client, _) => event!(debug),
-        (_, ErrorKind::Internal) => event!(error),
-        _ => event!(warn),
-    }
-}
-
 struct Done {
     record: Record,
     status: StatusCode,
@@ -434,7 +472,7 @@ impl http_body::Body for Recorded {
             Ok(polled) => ready!(polled),
             Err(panic) => {
                 if let Some(done) = &self.done {
-                    log(&done.record.ctx, &panic);
+                    done.record.failed(done.status, |it| it.log(&panic));
                 }
                 self.end(Some(panic.kind()));
                 return Poll::Ready(Some(Err(axum_core::Error::new(panic))));
@@ -449,16 +487,10 @@ impl http_body::Body for Recorded {
             }
             Some(Err(cause)) => {
                 let kind = ErrorKind::of(cause).unwrap_or(ErrorKind::UpstreamReset);
-                let ctx = self.done.as_ref().map(|d| &d.record.ctx);
-                let route = ctx.and_then(|c| c.route());
-                tracing::warn!(
-                    exchange.id = ctx.map(|c| c.id()),
-                    namespace = route.map(|r| &*r.namespace),
-                    route = route.map(|r| &*r.name),
-                    error.kind = kind.code(),
-                    error = %cause,
-                    "response body incomplete"
-                );
+                if let Some(done) = &self.done {
+                    let record = &done.record;
+                    record.failed(done.status, |it| it.log_incomplete(kind, cause));
+                }
                 self.end(Some(kind));
             }
             None => self.end(None),

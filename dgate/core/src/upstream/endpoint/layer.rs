@@ -1,12 +1,15 @@
 //! The layer that gives each attempt its endpoint, and records the result for that endpoint.
 
+use super::Endpoint;
 use super::attempt::Attempt;
 use super::choose::{Tried, admit};
 use super::current::Endpoints;
 use super::reach::{self, Reach};
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
+use crate::exchange::{Destination, Exchange, LastAttempt};
 use crate::layer::retry::{AnotherEndpoint, RetryPolicy, retry_after};
+use crate::layer::trace::policy;
 use crate::pipeline::step::{Call, Step};
 use crate::upstream::client::{self, TunnelGuard};
 use http::StatusCode;
@@ -109,10 +112,19 @@ impl BalanceLayer {
         };
         let has_alternatives = set.list.len() > 1;
         let request = last.as_mut().and_then(|last| last.request.take());
+        let begun = Instant::now();
+        if policy::is_on() {
+            *ctx.last_attempt() = Some(LastAttempt {
+                endpoint: endpoint.clone(),
+                configured: is_balanced,
+                begun,
+                ended: None,
+            });
+        }
         Ok(last.insert(Attempt {
             endpoint,
             has_alternatives,
-            begun: Instant::now(),
+            begun,
             request,
             connecting: AtomicBool::new(false),
             answered: None,
@@ -134,6 +146,7 @@ impl BalanceLayer {
     ) -> Result<(), Error> {
         let (ctx, endpoint, status) = (&call.ctx, &*attempt.endpoint, response.status());
         let at = attempt.answered.unwrap_or_else(Instant::now);
+        note_end(ctx, at);
         let reach = (!ctx.is_shadow()).then_some(&*endpoint.reach);
         // A 429 concerns the client, not the endpoint, unless the service retries this status.
         let is_busy = status == StatusCode::SERVICE_UNAVAILABLE
@@ -156,8 +169,8 @@ impl BalanceLayer {
         if attempt.long_wait.take().is_some() {
             endpoint.reach.answered(at);
         }
-        if let Some(tally) = endpoint.tally.as_ref().filter(|_| !ctx.is_shadow()) {
-            tally.answered(status, at - attempt.begun);
+        if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| !ctx.is_shadow()) {
+            metrics.answered(status, at - attempt.begun);
         }
         let admission = attempt.admission.take();
         let load = admission
@@ -181,6 +194,7 @@ impl BalanceLayer {
     #[cold]
     fn failed(&self, call: &Call, tried: &Tried, attempt: &mut Attempt, mut error: Error) -> Error {
         let (ctx, endpoint, set) = (&call.ctx, &*attempt.endpoint, self.endpoints.current());
+        note_end(ctx, Instant::now());
         if *attempt.connecting.get_mut() && error.kind() == ErrorKind::UpstreamTimeout {
             // The timeout of the attempt was shorter than that of the connection.
             error = Error::new(ErrorKind::ConnectTimeout)
@@ -199,8 +213,8 @@ impl BalanceLayer {
         if attempt.long_wait.take().is_some() && is_silence {
             endpoint.reach.unanswered(attempt.begun);
         }
-        if let Some(tally) = endpoint.tally.as_ref().filter(|_| !ctx.is_shadow()) {
-            tally.ended(false, attempt.begun.elapsed());
+        if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| !ctx.is_shadow()) {
+            metrics.failed(attempt.begun.elapsed());
         }
         if let Some(admission) = attempt.admission.take() {
             admission.end(Err(&error), &set.list);
@@ -211,5 +225,34 @@ impl BalanceLayer {
             false => endpoint.peer.target.origin(),
         };
         error.with_attempts(call.attempts(), Some(upstream))
+    }
+}
+
+/// Records the end of an attempt for the access log.
+#[inline]
+fn note_end(ctx: &Exchange, at: Instant) {
+    if policy::is_on()
+        && let Some(last) = &mut *ctx.last_attempt()
+    {
+        last.ended = Some(at);
+    }
+}
+
+impl Destination for Endpoint {
+    fn write_name(&self, configured: bool, out: &mut Vec<u8>) {
+        let target = &self.peer.target;
+        if !configured {
+            return out.extend_from_slice(target.origin().as_bytes());
+        }
+        if target.is_unix() || target.h2c() || target.addresses().is_some() {
+            return out.extend_from_slice(target.label().as_bytes());
+        }
+        // The label of a usual endpoint, without the cost of formatting it.
+        match target.https() {
+            true => out.extend_from_slice(b"https://"),
+            false => out.extend_from_slice(b"http://"),
+        }
+        out.extend_from_slice(target.authority().as_bytes());
+        out.extend_from_slice(target.base_path().as_bytes());
     }
 }

@@ -1,0 +1,70 @@
+//! What the log says about an exchange beside its request and response: the trace, the last attempt, and a refusal that
+//! is no error.
+
+use super::Exchange;
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
+use tokio::time::Instant;
+
+#[derive(Default)]
+pub(super) struct Notes {
+    pub(super) trace: Option<[u8; 32]>,
+    attempt: Mutex<Option<LastAttempt>>,
+    refusal: OnceLock<Box<str>>,
+}
+
+/// An endpoint, as the log names it.
+pub(crate) trait Destination: Send + Sync {
+    /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a secret.
+    fn write_name(&self, configured: bool, out: &mut Vec<u8>);
+}
+
+pub(crate) struct LastAttempt {
+    pub(crate) endpoint: Arc<dyn Destination>,
+    pub(crate) configured: bool,
+    pub(crate) begun: Instant,
+    /// When the response head or the error arrived.
+    pub(crate) ended: Option<Instant>,
+}
+
+impl Exchange {
+    /// The trace id of the request's `traceparent`: 32 ASCII bytes, which are lower-case hex digits. `None` for an
+    /// exchange that no gateway or trace layer has begun.
+    #[doc(hidden)]
+    #[inline]
+    pub fn trace_id(&self) -> Option<[u8; 32]> {
+        self.0.notes.trace
+    }
+
+    /// [`Self::trace_id`] as a text, for the field `trace_id` of log records.
+    #[doc(hidden)]
+    pub fn trace(&self) -> Option<&str> {
+        std::str::from_utf8(self.0.notes.trace.as_ref()?).ok()
+    }
+
+    /// Sets the trace id of a new exchange.
+    #[inline]
+    pub(crate) fn with_trace(mut self, id: Option<[u8; 32]>) -> Self {
+        if let Some(inner) = Arc::get_mut(&mut self.0) {
+            inner.notes.trace = id;
+        }
+        self
+    }
+
+    /// Sets `error.detail` of the access record, for a refusal that does not fail the request. Only the first call has
+    /// an effect.
+    #[doc(hidden)]
+    pub fn note_refusal(&self, detail: String) {
+        let _ = self.0.notes.refusal.set(detail.into());
+    }
+
+    pub(crate) fn noted_refusal(&self) -> Option<&str> {
+        self.0.notes.refusal.get().map(|detail| &**detail)
+    }
+
+    /// Hold the guard only briefly.
+    #[inline]
+    pub(crate) fn last_attempt(&self) -> parking_lot::MutexGuard<'_, Option<LastAttempt>> {
+        self.0.notes.attempt.lock()
+    }
+}

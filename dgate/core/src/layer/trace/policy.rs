@@ -1,0 +1,98 @@
+//! Which requests get an access record, and how much of a client's address the log shows.
+//!
+//! The log belongs to the process, so these settings do too. The binary sets them from `log.access` and `log.client`.
+//!
+//! This module is public for the package `dgate` only.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
+
+/// All requests, in hundredths of a percent.
+pub const ALL: u32 = 10_000;
+/// The value of [`SHARE`] without an access log.
+const OFF: u32 = u32::MAX;
+
+static SHARE: AtomicU32 = AtomicU32::new(ALL);
+static ADDRESSES: AtomicU8 = AtomicU8::new(Addresses::Full as u8);
+
+/// How much of an address the log shows.
+#[derive(Clone, Copy, Debug)]
+pub enum Addresses {
+    /// All of it.
+    Full,
+    /// The first 24 bits of IPv4, and the first 48 bits of IPv6.
+    Network,
+    /// Nothing.
+    Hidden,
+}
+
+/// Applies the settings. `share` is the part of the successful requests that get a record, up to [`ALL`]. With `None`,
+/// failed requests get none either.
+pub fn set(share: Option<u32>, addresses: Addresses) {
+    SHARE.store(share.unwrap_or(OFF), Relaxed);
+    ADDRESSES.store(addresses as u8, Relaxed);
+}
+
+/// Whether there is an access log.
+#[inline]
+pub(crate) fn is_on() -> bool {
+    SHARE.load(Relaxed) != OFF
+}
+
+/// Whether a request that has ended gets a record.
+#[inline]
+pub(super) fn takes(failed: impl FnOnce() -> bool) -> bool {
+    match SHARE.load(Relaxed) {
+        ALL => true,
+        OFF => false,
+        share => failed() || fastrand::u32(..ALL) < share,
+    }
+}
+
+#[inline]
+fn shows_all() -> bool {
+    ADDRESSES.load(Relaxed) == Addresses::Full as u8
+}
+
+/// The address as the log may show it.
+#[inline]
+pub(super) fn address(ip: IpAddr) -> Option<IpAddr> {
+    if shows_all() { Some(ip) } else { network(ip) }
+}
+
+fn network(ip: IpAddr) -> Option<IpAddr> {
+    if ADDRESSES.load(Relaxed) == Addresses::Hidden as u8 {
+        return None;
+    }
+    Some(match ip.to_canonical() {
+        IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & (u32::MAX << 8)).into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 80)).into(),
+    })
+}
+
+/// A text about a request, without more of the client's address than the log may show.
+pub(super) fn text(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
+    let Some(ip) = client.filter(|_| !shows_all()) else {
+        return text.into();
+    };
+    let shown = network(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
+    text.replace(&ip.to_string(), &shown).into()
+}
+
+/// Whether a field of an event has to pass [`field`]. The peers of the cluster are nodes, and not clients.
+pub fn restricts(target: &str, name: &str) -> bool {
+    matches!(name, "client" | "peer" | "ip")
+        && !shows_all()
+        && !target.starts_with("dgate::cluster")
+}
+
+/// The value of a field with an address, which may have a port or a prefix length. `None`: leave the field out.
+pub fn field(value: &str) -> Option<String> {
+    let bare = value.split('/').next().unwrap_or(value);
+    let ip = (bare.parse().ok()).or_else(|| bare.parse().ok().map(|at: SocketAddr| at.ip()));
+    match ip {
+        Some(ip) => network(ip).map(|ip| ip.to_string()),
+        None => Some(value.to_owned()),
+    }
+}

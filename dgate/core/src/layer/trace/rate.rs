@@ -1,0 +1,53 @@
+//! Limits how often a log record is written, for records that clients can cause at will.
+//!
+//! ```
+//! use dgate_core::layer::trace::rate::Rate;
+//! static REFUSED: Rate = Rate::new(10);
+//! if let Some(suppressed) = REFUSED.admit() {
+//!     tracing::warn!(suppressed, "connection refused");
+//! }
+//! ```
+
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+/// Admits a number of records per second, and counts the others.
+#[derive(Debug)]
+pub struct Rate {
+    per_second: u32,
+    /// The current second in the upper half, and its number of admitted records in the lower half.
+    window: AtomicU64,
+    suppressed: AtomicU64,
+}
+
+impl Rate {
+    /// A limit of at least one record per second.
+    pub const fn new(per_second: u32) -> Self {
+        Self {
+            per_second,
+            window: AtomicU64::new(0),
+            suppressed: AtomicU64::new(0),
+        }
+    }
+
+    /// `None` if the record must not be written. Otherwise, the number of suppressed records since the last one.
+    pub fn admit(&self) -> Option<u64> {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        self.admit_in(START.elapsed().as_secs())
+    }
+
+    fn admit_in(&self, second: u64) -> Option<u64> {
+        let admitted = self.window.fetch_update(Relaxed, Relaxed, |window| {
+            if second > window >> 32 {
+                return Some((second << 32) | 1);
+            }
+            ((window as u32) < self.per_second).then_some(window + 1)
+        });
+        if admitted.is_err() {
+            self.suppressed.fetch_add(1, Relaxed);
+            return None;
+        }
+        Some(self.suppressed.swap(0, Relaxed))
+    }
+}

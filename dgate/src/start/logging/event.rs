@@ -1,0 +1,86 @@
+//! Turns the events of `tracing` into lines. The formats of `tracing_subscriber` limit neither their size nor their
+//! line breaks.
+
+use super::line::Style;
+use super::record::{Item, Record};
+use dgate_core::layer::trace::policy;
+use std::fmt::{self, Write as _};
+use std::time::SystemTime;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
+use tracing_subscriber::registry::LookupSpan;
+
+pub(super) struct Events(pub(super) Style);
+
+impl<S, N> FormatEvent<S, N> for Events
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        ctx: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let meta = event.metadata();
+        let mut record = Record::new(SystemTime::now(), *meta.level(), meta.target());
+        for span in ctx.event_scope().into_iter().flat_map(|it| it.from_root()) {
+            record.spans.push_str(span.name());
+            match span.extensions().get::<FormattedFields<N>>() {
+                Some(fields) if !fields.is_empty() => write!(record.spans, "{{{fields}}}: ")?,
+                _ => record.spans.push_str(": "),
+            }
+        }
+        event.record(&mut record);
+        let mut line = Vec::with_capacity(512);
+        self.0.write(&mut line, &record);
+        writer.write_str(&String::from_utf8_lossy(&line))
+    }
+}
+
+impl Record<'_> {
+    /// The text of a field, with no more of a client's address than `log.client` allows.
+    fn shown(&self, field: &Field, text: String) -> Option<String> {
+        match policy::restricts(self.target, field.name()) {
+            true => policy::field(&text),
+            false => Some(text),
+        }
+    }
+}
+
+impl Visit for Record<'_> {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if let Some(text) = self.shown(field, value.to_owned()) {
+            self.add(field.name(), Item::Quoted(text.into()));
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if let Some(text) = self.shown(field, format!("{value:?}")) {
+            self.add(field.name(), Item::Bare(text.into()));
+        }
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.add(field.name(), Item::Literal(value.to_string()));
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field.name(), Item::Literal(value.to_string()));
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.add(field.name(), Item::Literal(value.to_string()));
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        let text = match value.is_finite() {
+            true => format!("{value:?}"),
+            false => "null".to_owned(),
+        };
+        self.add(field.name(), Item::Literal(text));
+    }
+}

@@ -1,0 +1,73 @@
+//! Which events reach stderr, and which stay in memory.
+//!
+//! Both filters depend only on targets and levels, so tracing evaluates them once per call site, and again when
+//! `log.level` changes. A disabled line costs only the check of a flag.
+
+use crate::config::LogLevel;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tracing::Metadata;
+use tracing::level_filters::LevelFilter;
+use tracing::subscriber::Interest;
+use tracing_subscriber::layer::{Context, Filter};
+
+/// In the order of [`LogLevel`].
+const LEVELS: [LevelFilter; 5] = [
+    LevelFilter::TRACE,
+    LevelFilter::DEBUG,
+    LevelFilter::INFO,
+    LevelFilter::WARN,
+    LevelFilter::ERROR,
+];
+
+static LEVEL: AtomicUsize = AtomicUsize::new(LogLevel::Info as usize);
+
+pub(super) fn set_level(level: LogLevel) {
+    if LEVEL.swap(level as usize, Relaxed) != level as usize {
+        tracing::callsite::rebuild_interest_cache();
+    }
+}
+
+fn level() -> LevelFilter {
+    LEVELS[LEVEL.load(Relaxed)]
+}
+
+/// A filter with a minimum level for each target.
+pub(super) struct ByTarget(fn(&str) -> LevelFilter);
+
+impl ByTarget {
+    /// The filter for stderr.
+    pub(super) const WRITTEN: Self = Self(|target| match level() {
+        level if !target.starts_with("openraft") => level,
+        // It reports each lost message as an error. `dgate::cluster` has what matters.
+        LevelFilter::TRACE | LevelFilter::DEBUG => LevelFilter::INFO,
+        _ => LevelFilter::OFF,
+    });
+
+    /// The filter for the lines in memory, independent of stderr.
+    pub(super) const KEPT: Self = Self(|target| match target {
+        "dgate::module" => level().max(LevelFilter::DEBUG),
+        _ if target.starts_with("dgate") => LevelFilter::WARN,
+        _ => LevelFilter::OFF,
+    });
+
+    fn takes(&self, meta: &Metadata<'_>) -> bool {
+        *meta.level() <= (self.0)(meta.target())
+    }
+}
+
+impl<S> Filter<S> for ByTarget {
+    fn enabled(&self, meta: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        self.takes(meta)
+    }
+
+    fn callsite_enabled(&self, meta: &'static Metadata<'static>) -> Interest {
+        match self.takes(meta) {
+            true => Interest::always(),
+            false => Interest::never(),
+        }
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(level().max(LevelFilter::DEBUG))
+    }
+}

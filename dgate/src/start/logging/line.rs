@@ -1,0 +1,104 @@
+//! Writes a [`Record`] as one line of limited size.
+
+use super::ecs;
+use super::escape::{self, Notation};
+use super::record::{Item, Record};
+use crate::config::LogFormat;
+use std::io::Write;
+use tracing::Level;
+
+/// Maximum size of a line. rsyslog cuts at 8096 bytes, which include its own header.
+const LONGEST: usize = 7936;
+
+/// How the lines look.
+#[derive(Clone, Copy)]
+pub(super) struct Style {
+    pub(super) format: LogFormat,
+    /// Whether a person reads the lines.
+    pub(super) terminal: bool,
+    pub(super) color: bool,
+}
+
+impl Style {
+    /// The style for a file or a pipe.
+    pub(super) fn plain(format: LogFormat) -> Self {
+        Self {
+            format,
+            terminal: false,
+            color: false,
+        }
+    }
+
+    /// Appends the line. If it is too long, the longest texts are cut, so that all fields stay and JSON is valid.
+    pub(super) fn write(self, out: &mut Vec<u8>, record: &Record<'_>) {
+        let (start, mut most) = (out.len(), LONGEST);
+        loop {
+            match self.format {
+                LogFormat::Json => json(out, record, most),
+                LogFormat::Ecs => ecs::write(out, record, most),
+                LogFormat::Text | LogFormat::Combined => self.text(out, record, most),
+            }
+            out.push(b'\n');
+            let size = out.len() - start;
+            if size <= LONGEST || most == 0 {
+                return;
+            }
+            out.truncate(start);
+            // This is enough if one text is too long. Several of them take further rounds.
+            most = most.saturating_sub(size - LONGEST + 16).max(most * 3 / 4);
+        }
+    }
+
+    fn text(self, out: &mut Vec<u8>, record: &Record<'_>, most: usize) {
+        let (time, level, target) = (record.timestamp(), record.level.as_str(), record.target);
+        let hue = match record.level {
+            Level::ERROR => "\x1b[31m",
+            Level::WARN => "\x1b[33m",
+            Level::INFO => "\x1b[32m",
+            _ => "\x1b[34m",
+        };
+        let (hue, dim, reset) = match self.color {
+            true => (hue, "\x1b[2m", "\x1b[0m"),
+            false => ("", "", ""),
+        };
+        // Writing to a vector cannot fail.
+        _ = write!(out, "{dim}{time}{reset} {hue}{level:>5}{reset} ");
+        escape::text(out, &record.spans, Notation::Bare, most);
+        _ = write!(out, "{dim}{target}:{reset}");
+        let bare = match self.terminal {
+            true => Notation::Indented,
+            false => Notation::Bare,
+        };
+        for (name, item) in &record.fields {
+            out.push(b' ');
+            if *name != "message" {
+                _ = write!(out, "{dim}{name}={reset}");
+            }
+            match item {
+                Item::Quoted(text) if *name != "message" => {
+                    out.push(b'"');
+                    escape::text(out, text, Notation::Quoted, most);
+                    out.push(b'"');
+                }
+                Item::Quoted(text) | Item::Bare(text) => escape::text(out, text, bare, most),
+                Item::Literal(text) => out.extend_from_slice(text.as_bytes()),
+            }
+        }
+    }
+}
+
+fn json(out: &mut Vec<u8>, record: &Record<'_>, most: usize) {
+    let (time, level, severity) = (record.timestamp(), record.level, record.severity());
+    _ = write!(
+        out,
+        r#"{{"timestamp":"{time}","level":"{level}","severity":"{severity}""#
+    );
+    let target = ("target", Item::Bare(record.target.into()));
+    for (name, item) in record.fields.iter().chain([&target]) {
+        out.extend_from_slice(b",\"");
+        escape::text(out, name, Notation::Json, LONGEST);
+        out.extend_from_slice(b"\":");
+        escape::json(out, item, most);
+    }
+    out.push(b'}');
+}

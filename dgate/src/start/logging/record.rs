@@ -1,0 +1,77 @@
+//! A log record with its fields, before it has a format.
+
+use dgate_core::layer::trace::access::{AccessRecord, Value};
+use std::borrow::Cow;
+use std::time::SystemTime;
+use time::OffsetDateTime;
+use tracing::Level;
+
+pub(super) struct Record<'a> {
+    time: SystemTime,
+    pub(super) level: Level,
+    pub(super) target: &'a str,
+    /// The spans of a program around the event, for the text format.
+    pub(super) spans: String,
+    pub(super) fields: Vec<(&'static str, Item<'a>)>,
+}
+
+/// The value of a field.
+pub(super) enum Item<'a> {
+    /// A text that has quotes in all formats.
+    Quoted(Cow<'a, str>),
+    /// A text that has quotes only in JSON.
+    Bare(Cow<'a, str>),
+    /// A number or a boolean.
+    Literal(String),
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn new(time: SystemTime, level: Level, target: &'a str) -> Self {
+        Self {
+            time,
+            level,
+            target,
+            spans: String::new(),
+            fields: Vec::with_capacity(24),
+        }
+    }
+
+    pub(super) fn of_access(time: SystemTime, access: &AccessRecord) -> Self {
+        let mut record = Self::new(time, Level::INFO, "dgate::access");
+        record.add("message", Item::Bare(AccessRecord::MESSAGE.into()));
+        access.fields(&mut |name: &'static str, value: Value<'_>| {
+            let item = match value {
+                Value::Text(text) => {
+                    Item::Quoted(String::from_utf8_lossy(text).into_owned().into())
+                }
+                Value::Number(number) => Item::Literal(number.to_string()),
+                Value::Thousandths(number) => Item::Literal(format!("{:?}", number as f64 / 1e3)),
+                Value::Address(ip) => Item::Bare(ip.to_string().into()),
+            };
+            record.add(name, item);
+        });
+        record
+    }
+
+    pub(super) fn add(&mut self, name: &'static str, item: Item<'a>) {
+        self.fields.push((name, item));
+    }
+
+    /// The time in UTC, with microseconds.
+    pub(super) fn timestamp(&self) -> String {
+        let time = OffsetDateTime::from(self.time);
+        let (hour, minute, second, micros) = time.to_hms_micro();
+        let date = time.date();
+        format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+    }
+
+    /// The level as log collectors name it. Without this field, some take all of stderr as errors.
+    pub(super) fn severity(&self) -> &'static str {
+        match self.level {
+            Level::ERROR => "ERROR",
+            Level::WARN => "WARNING",
+            Level::INFO => "INFO",
+            _ => "DEBUG",
+        }
+    }
+}
