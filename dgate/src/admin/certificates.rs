@@ -4,9 +4,6 @@ use super::messages::{CertificateSource, CertificateStatus};
 use crate::gateway::DGate;
 use crate::resource::rfc3339;
 use crate::snapshot::certificates::{Facts, Served};
-use std::fmt::Write;
-
-const METRIC: &str = "dgate_certificate_expiry_timestamp_seconds";
 
 fn status(name: &str, source: CertificateSource, facts: Option<&Facts>) -> CertificateStatus {
     CertificateStatus {
@@ -87,31 +84,25 @@ pub(super) fn pem(gateway: &DGate, item: &CertificateStatus) -> Option<String> {
     Some(blocks.collect())
 }
 
-/// The gauges in the Prometheus format. They are written for each scrape, so that those of removed names disappear.
-pub(super) fn gauges(gateway: &DGate) -> String {
-    let mut text = String::new();
-    // Names need no escaping.
-    let mut add = |labels: [&str; 3], facts: Option<&Facts>, has_failed: bool| {
-        let [namespace, domain, name] = labels;
+/// Sets the time at which each certificate expires.
+pub(super) fn publish(gateway: &DGate) {
+    let set = |[namespace, domain, name]: [&str; 3], facts: Option<&Facts>, has_failed: bool| {
         // With 0, an alert on the expiry also finds a name that has never got a certificate.
         let time = facts.map(|facts| facts.not_after.unix_timestamp());
         if let Some(time) = time.or(has_failed.then_some(0)) {
-            let _ = writeln!(
-                text,
-                "{METRIC}{{namespace=\"{namespace}\",domain=\"{domain}\",name=\"{name}\"}} {time}"
-            );
+            let labels = [("namespace", namespace), ("domain", domain), ("name", name)];
+            let labels = labels.map(|(key, value)| (key, value.to_owned()));
+            metrics::gauge!("dgate_certificate_expiry_timestamp_seconds", &labels).set(time as f64);
         }
     };
-    let default = gateway.default_certificate();
-    add(
-        ["", "", ""],
-        default
-            .as_ref()
-            .and_then(|served: &Served| served.facts.as_deref()),
+    let default: Option<Served> = gateway.default_certificate();
+    set(
+        [""; 3],
+        default.and_then(|served| served.facts).as_deref(),
         false,
     );
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
-        add(
+        set(
             [&domain.namespace, &domain.name, ""],
             served.facts.as_deref(),
             false,
@@ -119,20 +110,11 @@ pub(super) fn gauges(gateway: &DGate) -> String {
     }
     #[cfg(feature = "cli")]
     for one in automatic(gateway) {
-        add(
-            [
-                &one.owner.namespace,
-                domain_of(&one).unwrap_or(""),
-                &one.name,
-            ],
-            one.facts.as_ref(),
-            one.error.is_some(),
-        );
-    }
-    match text.is_empty() {
-        true => text,
-        false => {
-            format!("# HELP {METRIC} When a certificate expires.\n# TYPE {METRIC} gauge\n{text}\n")
-        }
+        let labels = [
+            &one.owner.namespace,
+            domain_of(&one).unwrap_or(""),
+            &one.name,
+        ];
+        set(labels, one.facts.as_ref(), one.error.is_some());
     }
 }

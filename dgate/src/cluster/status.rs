@@ -186,6 +186,13 @@ impl Cluster {
         })
     }
 
+    /// When the certificate of this node or of its authority expires, in seconds since 1970.
+    #[cfg(feature = "cli")]
+    pub(crate) fn first_expiry(&self) -> Option<i64> {
+        let trust = self.peers.trust();
+        trust.expiries().iter().map(|(_, time)| *time).min()
+    }
+
     /// Updates the metrics of this node.
     pub(crate) fn publish(&self) {
         let own = self.own_status();

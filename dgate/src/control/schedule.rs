@@ -4,7 +4,7 @@
 //! the others a little later, so a run also happens while the leader changes.
 
 use super::{ChangeSet, Control, Options, Rejection, write_documents};
-use crate::js::JsModule;
+use crate::js::{JsModule, ModuleMetrics};
 use crate::ledger::{Entry, Ledger, PLUGIN_RECORDS};
 use crate::resource::{Document, Key, Spec};
 use parking_lot::Mutex;
@@ -154,8 +154,7 @@ fn skip(key: &Key, reason: &str) {
     let Key {
         namespace, name, ..
     } = key;
-    metrics::counter!("dgate_scheduled_runs_skipped_total", "namespace" => namespace.clone(), "module" => name.clone())
-        .increment(1);
+    ModuleMetrics::of(namespace, name).skipped_a_run();
     tracing::warn!(namespace, module = name, reason, "skipped a scheduled run");
 }
 

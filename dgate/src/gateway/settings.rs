@@ -48,6 +48,7 @@ pub struct Settings {
     /// The headers for every response that have placeholders. They are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
     geoip: Option<Arc<Geoip>>,
+    counts_consumers: bool,
 }
 
 impl Default for Settings {
@@ -103,6 +104,7 @@ impl Settings {
             client_ip_headers: Some(client_ip_headers).filter(|names| *names != [FOR]),
             header_templates,
             geoip: None,
+            counts_consumers: config.metrics.consumers,
         }
     }
 
@@ -130,6 +132,9 @@ impl Settings {
         }
         if self.expose_module_errors {
             reply::expose_module_errors(ctx);
+        }
+        if self.counts_consumers {
+            dgate_core::metrics::count_consumer(ctx);
         }
     }
 

@@ -42,6 +42,9 @@ pub use compile::{Engine, Fault, Modules, Source};
 #[cfg(feature = "cli")]
 pub(crate) use compile::{compile_alone, siblings};
 pub use engine::failure::Limit;
+pub(crate) use engine::metrics::ModuleMetrics;
+#[cfg(feature = "admin")]
+pub(crate) use engine::metrics::publish_metrics;
 #[cfg(feature = "cli")]
 pub(crate) use engine::outside::{Outside, Said};
 pub(crate) use engine::store::check_id;

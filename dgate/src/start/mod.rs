@@ -10,6 +10,8 @@ mod cluster;
 #[cfg(feature = "cli")]
 pub(crate) mod demo;
 #[cfg(feature = "cli")]
+mod expiry;
+#[cfg(feature = "cli")]
 pub(crate) mod listeners;
 #[cfg(feature = "cli")]
 pub(crate) mod logging;

@@ -223,6 +223,10 @@ impl Builder {
             }
             None => None,
         };
+        // A route takes its handles at its first request, and they would count nothing without the recorder.
+        if admin.is_some() || status_listener.is_some() {
+            crate::admin::Metrics::install();
+        }
         // Before the first request, which may write documents.
         #[cfg(feature = "cluster")]
         let cluster = start_cluster(&gateway, &config, &base).await?;
@@ -252,6 +256,7 @@ impl Builder {
         if let Some(listener) = &status_listener {
             listener.report(&gateway, status.clone(), lines)?;
         }
+        let _expiries = super::expiry::watch(gateway.clone());
         let reloads = ReloadSocket::open();
         cautions::warn_of_missing_certificate(&config, &gateway.control().state());
         for (address, scheme) in server.bound().iter().zip(schemes) {

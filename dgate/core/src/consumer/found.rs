@@ -2,6 +2,7 @@
 
 use super::identity::Identity;
 use super::{BasicCredential, Consumer, Credential};
+use crate::metrics::ConsumerMetrics;
 use http::HeaderValue;
 use std::collections::HashMap;
 use std::fmt;
@@ -60,6 +61,8 @@ pub struct Consumers {
     all: Vec<Consumer>,
     /// The identities for exchanges, in the order of `all`.
     identities: Vec<Arc<Identity>>,
+    /// In the same order.
+    metrics: Vec<ConsumerMetrics>,
     names: HashMap<String, usize>,
     found: HashMap<LookupKey, Entry>,
     random: RandomState,
@@ -171,9 +174,11 @@ impl Consumers {
                 ..Identity::default()
             })
         };
+        let metrics = |new: &Consumer| self.metrics_of(&new.name).cloned().unwrap_or_default();
         let names = all.iter().enumerate();
         Ok(Self {
             identities: all.iter().map(identity).collect(),
+            metrics: all.iter().map(metrics).collect(),
             names: names.map(|(at, c)| (c.name.clone(), at)).collect(),
             all,
             found,
@@ -196,6 +201,10 @@ impl Consumers {
             identity: self.identities.get(entry.consumer)?,
             entry,
         })
+    }
+
+    pub(crate) fn metrics_of(&self, name: &str) -> Option<&ConsumerMetrics> {
+        self.metrics.get(*self.names.get(name)?)
     }
 
     /// Finds a consumer by name.

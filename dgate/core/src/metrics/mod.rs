@@ -1,141 +1,60 @@
-//! The metrics of each route. The handles of the `metrics` facade are looked up once per route and kept, so
-//! that a request costs a few atomic operations. Without a recorder, they do nothing.
-//!
-//! | metric | labels | value |
-//! | --- | --- | --- |
-//! | `dgate_requests_total` | `namespace route status` (class: `2xx`) | requests whose response has ended |
-//! | `dgate_request_duration_seconds` | `namespace route` | time from the request head to the end of the response |
-//! | `dgate_response_bytes_total` | `namespace route` | body bytes sent to clients |
-//! | `dgate_upstream_attempts_total` | `namespace route` | attempts at upstreams after the first |
-//! | `dgate_retries_skipped_total` | `namespace route reason` | retries that were not possible: `body_too_large` |
-//! | `dgate_circuit_breaker_opened_total` | `namespace service endpoint` | how often a circuit opened |
+//! The metrics of routes, endpoints, consumers and plugins, for the `metrics` facade. The handles are looked up once
+//! and kept, so that a request costs a few atomic operations. Without a recorder, they do nothing.
 
+mod consumers;
+mod endpoints;
+mod exemplars;
+mod family;
 mod plugins;
+mod routes;
 mod tally;
 mod watch;
 
 pub use plugins::{Counter, Gauge};
-pub use tally::{Counts, Names, Subject, Tally, since, tallies, tally};
-pub use watch::{Seen, Watched, publish, watch, watched};
+pub use routes::RouteMetrics;
+pub use tally::{Counts, Subject, Tally, since, tallies, tally};
+pub use watch::{Seen, Watched, watch, watched};
 
-use metrics::{Histogram, Label, counter, histogram};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+pub(crate) use {
+    consumers::ConsumerMetrics,
+    endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics},
+};
+#[doc(hidden)]
+pub use {consumers::count_consumer, exemplars::Exemplar, family::Family, routes::exemplars};
 
+/// The names of a subject: its namespace, its name, and a third name that depends on the kind.
+pub type Names = [std::sync::Arc<str>; 3];
+
+/// The upper bounds of the buckets of all durations in seconds, from a cached response on loopback to a long timeout.
+#[doc(hidden)]
+pub const BUCKETS: [f64; 17] = [
+    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 7.5, 10.0,
+    15.0, 30.0,
+];
+
+/// The target of a series that is set for each scrape, and ends when it is not set.
+#[doc(hidden)]
+pub const CURRENT: &str = "dgate::current";
+
+/// The target of the last value of such a series, for recorders that cannot remove it.
+#[doc(hidden)]
+pub const GONE: &str = "dgate::gone";
+
+/// The values of the label `status`.
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// The metric handles of one route.
-#[derive(Default)]
-pub struct RouteMetrics {
-    namespace: Arc<str>,
-    route: Arc<str>,
-    requests: [OnceLock<metrics::Counter>; 6],
-    duration: OnceLock<Histogram>,
-    bytes: OnceLock<metrics::Counter>,
-    retries: OnceLock<metrics::Counter>,
-    too_large: OnceLock<metrics::Counter>,
-    service: Arc<str>,
-    tally: OnceLock<Arc<Tally>>,
-    rollout: Option<u64>,
+/// The index in [`CLASSES`].
+fn class_of(status: http::StatusCode) -> usize {
+    usize::from(status.as_u16() / 100).min(5)
 }
 
-impl RouteMetrics {
-    /// Creates the handles for these labels. They are registered at their first use.
-    pub fn new(namespace: Arc<str>, route: Arc<str>) -> Self {
-        Self {
-            namespace,
-            route,
-            ..Self::default()
-        }
-    }
-
-    /// Adds the name of the route's service.
-    pub fn to_service(self, service: Arc<str>) -> Self {
-        Self { service, ..self }
-    }
-
-    /// Separate counters for the same route in the candidate of a rollout. Its series have the label `rollout`.
-    pub fn of_rollout(&self, id: u64) -> Self {
-        Self {
-            rollout: Some(id),
-            service: self.service.clone(),
-            ..Self::new(self.namespace.clone(), self.route.clone())
-        }
-    }
-
-    fn labels(&self, more: Option<(&'static str, &'static str)>) -> Vec<Label> {
-        let mut labels = vec![
-            Label::new("namespace", self.namespace.to_string()),
-            Label::new("route", self.route.to_string()),
-        ];
-        labels.extend(more.map(|(name, value)| Label::new(name, value)));
-        labels.extend(self.rollout.map(|id| Label::new("rollout", id.to_string())));
-        labels
-    }
-
-    /// Records one finished response.
-    pub fn answered(&self, status: http::StatusCode, bytes: u64, latency: Duration) {
-        let class = usize::from(status.as_u16() / 100).min(5);
-        self.requests[class]
-            .get_or_init(|| {
-                counter!(
-                    "dgate_requests_total",
-                    self.labels(Some(("status", CLASSES[class])))
-                )
-            })
-            .increment(1);
-        self.duration
-            .get_or_init(|| histogram!("dgate_request_duration_seconds", self.labels(None)))
-            .record(latency.as_secs_f64());
-        self.tally
-            .get_or_init(|| match self.rollout {
-                None => tally(Subject::Route, &self.namespace, &self.route, &self.service),
-                Some(id) => {
-                    let part = format!("{id}/{}", self.service);
-                    tally(Subject::Candidate, &self.namespace, &self.route, &part)
-                }
-            })
-            .answered(status, latency);
-        if bytes > 0 {
-            self.bytes
-                .get_or_init(|| counter!("dgate_response_bytes_total", self.labels(None)))
-                .increment(bytes);
-        }
-    }
-
-    pub(crate) fn ended(
-        &self,
-        _: &crate::Exchange,
-        status: http::StatusCode,
-        bytes: u64,
-        latency: Duration,
-        _: Option<crate::ErrorKind>,
-    ) {
-        self.answered(status, bytes, latency);
-    }
-
-    /// Records an attempt at the upstream after the first one.
-    pub fn retried(&self) {
-        self.retries
-            .get_or_init(|| counter!("dgate_upstream_attempts_total", self.labels(None)))
-            .increment(1);
-    }
-
-    /// Records that a retry was not possible because the request body exceeds the retry buffer.
-    pub fn too_large_to_retry(&self) {
-        self.too_large
-            .get_or_init(|| {
-                counter!(
-                    "dgate_retries_skipped_total",
-                    self.labels(Some(("reason", "body_too_large")))
-                )
-            })
-            .increment(1);
-    }
-}
-
-impl std::fmt::Debug for RouteMetrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "RouteMetrics({}/{})", self.namespace, self.route)
-    }
+/// Prepares the metrics for being read. It updates the gauges of all states: `dgate_endpoint_healthy` (1 or 0),
+/// `dgate_circuit_breaker_state` (0 closed, 1 half-open, 2 open), `dgate_upstream_inflight_requests` and
+/// `dgate_upstream_waiting_requests`. Objects that have gone are reported as healthy, closed and idle. It also updates
+/// the metrics of plugins, and lets the counters of errors start at 0.
+pub fn publish() {
+    plugins::publish();
+    watch::publish();
+    routes::publish();
+    endpoints::publish();
 }

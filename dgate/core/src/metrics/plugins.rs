@@ -1,17 +1,21 @@
 //! The counters and gauges of plugins. They have their own values, which [`publish`](super::publish) passes on. A
 //! handle of the `metrics` facade would stay silent, because plugins are created before the recorder is installed.
 
+use super::CURRENT;
+use super::family::Pruning;
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// The values by name and sorted labels. They stay until the process ends.
-type Series<T> = Mutex<BTreeMap<(String, Vec<(String, String)>), Arc<T>>>;
+/// A name with sorted labels.
+type Key = (String, Vec<(String, String)>);
+/// The values. Each stays while a plugin has its handle.
+type Series<T> = Mutex<(BTreeMap<Key, Arc<T>>, Pruning)>;
 
-static COUNTERS: Series<AtomicU64> = Mutex::new(BTreeMap::new());
-static GAUGES: Series<AtomicI64> = Mutex::new(BTreeMap::new());
+static COUNTERS: Series<AtomicU64> = Mutex::new((BTreeMap::new(), Pruning::new()));
+static GAUGES: Series<AtomicI64> = Mutex::new((BTreeMap::new(), Pruning::new()));
 
 /// A counter of a plugin, from `Setup::counter`.
 #[derive(Clone, Debug)]
@@ -52,15 +56,26 @@ fn find<T: Default>(all: &Series<T>, name: &str, labels: &[(&str, &str)]) -> Arc
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     let mut labels: Vec<_> = labels.iter().map(owned).collect();
     labels.sort();
-    let mut all = all.lock();
+    let (all, pruning) = &mut *all.lock();
+    pruning.prune(all, is_used);
     all.entry((name.to_owned(), labels)).or_default().clone()
 }
 
+fn is_used<T>(value: &mut Arc<T>) -> bool {
+    Arc::strong_count(value) > 1
+}
+
+fn each_used<T>(all: &Series<T>, each: impl Fn(&Key, &T)) {
+    let (all, _) = &mut *all.lock();
+    all.retain(|_, value| is_used(value));
+    all.iter().for_each(|(key, value)| each(key, value));
+}
+
 pub(super) fn publish() {
-    for ((name, labels), value) in COUNTERS.lock().iter() {
-        counter!(name.clone(), labels).absolute(value.load(Relaxed));
-    }
-    for ((name, labels), value) in GAUGES.lock().iter() {
-        gauge!(name.clone(), labels).set(value.load(Relaxed) as f64);
-    }
+    each_used(&COUNTERS, |(name, labels), value| {
+        counter!(target: CURRENT, name.clone(), labels).absolute(value.load(Relaxed));
+    });
+    each_used(&GAUGES, |(name, labels), value| {
+        gauge!(target: CURRENT, name.clone(), labels).set(value.load(Relaxed) as f64);
+    });
 }

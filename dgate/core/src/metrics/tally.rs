@@ -16,6 +16,8 @@
 //! assert!((0.8..1.2).contains(&(counts.quantile(0.5).unwrap() / 0.050)));
 //! ```
 
+use super::Names;
+use super::family::Pruning;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -27,8 +29,6 @@ const SHARES: usize = 16;
 /// Four per doubling of the latency in microseconds, so quantiles are accurate to 12 %. The last one includes
 /// everything above a minute.
 const BUCKETS: usize = 27 * 4;
-/// Number of tallies kept for subjects that no longer exist. Each takes 1 KiB per counting thread.
-const MAX_GONE: usize = 10_000;
 /// No response; 1xx to 5xx; success, for subjects without a status.
 const CLASSES: usize = 7;
 const DONE: usize = 6;
@@ -47,22 +47,19 @@ pub enum Subject {
     Candidate,
 }
 
-/// The names of a subject: its namespace, its name, and a third name that depends on the kind.
-pub type Names = [Arc<str>; 3];
-
 type Known = BTreeMap<(Subject, Names), Arc<Tally>>;
-static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(|| {
+static KNOWN: LazyLock<Mutex<(Known, Pruning)>> = LazyLock::new(|| {
     since();
-    Mutex::default()
+    Mutex::new((Known::new(), Pruning::new()))
 });
 
-/// The counts for these names in this process. They are created at the first call.
+/// The counts for these names in this process. They are created at the first call. Those that nobody holds are removed
+/// when there are several hundred.
 pub fn tally(subject: Subject, namespace: &str, name: &str, part: &str) -> Arc<Tally> {
     let key = (subject, [namespace.into(), name.into(), part.into()]);
-    let mut known = KNOWN.lock();
-    if known.len() >= MAX_GONE && !known.contains_key(&key) {
-        // If more subjects than that are in use, all of them stay.
-        known.retain(|_, tally| Arc::strong_count(tally) > 1);
+    let (known, pruning) = &mut *KNOWN.lock();
+    if !known.contains_key(&key) {
+        pruning.prune(known, |tally| Arc::strong_count(tally) > 1);
     }
     known.entry(key).or_default().clone()
 }
@@ -70,7 +67,7 @@ pub fn tally(subject: Subject, namespace: &str, name: &str, part: &str) -> Arc<T
 /// All counts of one kind, sorted by name.
 pub fn tallies(subject: Subject) -> Vec<(Names, Counts)> {
     let known = KNOWN.lock();
-    let of_subject = known.iter().filter(|((is, _), _)| *is == subject);
+    let of_subject = known.0.iter().filter(|((is, _), _)| *is == subject);
     of_subject
         .map(|((_, names), tally)| (names.clone(), tally.read()))
         .collect()

@@ -2,11 +2,12 @@
 //!
 //! Requests write nothing here. Each object with a state is asked for it when the statistics are read.
 
-use super::Names;
+use super::family::{Pruning, labels};
+use super::{CURRENT, GONE, Names};
 use metrics::gauge;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{LazyLock, Weak};
+use std::sync::Weak;
 
 /// The state of an endpoint, or of a service if the third name is empty. Missing parts are `None`.
 #[non_exhaustive]
@@ -29,13 +30,14 @@ pub trait Watched: Send + Sync {
 }
 
 type Known = BTreeMap<Names, Vec<Weak<dyn Watched>>>;
-static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(Mutex::default);
+static KNOWN: Mutex<(Known, Pruning)> = Mutex::new((BTreeMap::new(), Pruning::new()));
 
 /// Registers an object under these names (namespace, service, endpoint) for as long as it lives. If there are several,
 /// the newest living one is shown: the older may still serve requests, and a newer one may have been built only to
 /// check a configuration.
 pub fn watch(names: Names, what: Weak<dyn Watched>) {
-    let mut known = KNOWN.lock();
+    let (known, pruning) = &mut *KNOWN.lock();
+    pruning.prune(known, |all| all.iter().any(|w| w.strong_count() > 0));
     let of_name = known.entry(names).or_default();
     of_name.retain(|w| w.strong_count() > 0);
     of_name.push(what);
@@ -44,7 +46,7 @@ pub fn watch(names: Names, what: Weak<dyn Watched>) {
 /// All states, sorted by name.
 pub fn watched() -> Vec<(Names, Seen)> {
     let mut alive = Vec::new();
-    KNOWN.lock().retain(|names, known| {
+    KNOWN.lock().0.retain(|names, known| {
         known.retain(|w| w.strong_count() > 0);
         alive.extend(known.last().map(|w| (names.clone(), w.clone())));
         !known.is_empty()
@@ -54,22 +56,11 @@ pub fn watched() -> Vec<(Names, Seen)> {
     alive.into_iter().filter_map(seen).collect()
 }
 
-/// Updates the gauges of all states before the metrics are read: `dgate_endpoint_healthy` (1 or 0),
-/// `dgate_circuit_breaker_state` (0 closed, 1 half-open, 2 open), `dgate_upstream_inflight_requests` and
-/// `dgate_upstream_waiting_requests`. Objects that have gone are reported as healthy, closed and idle. It
-/// also updates the metrics of plugins.
-pub fn publish() {
+/// Sets the gauges of all states.
+pub(super) fn publish() {
     static PUBLISHED: Mutex<BTreeSet<(&str, Names)>> = Mutex::new(BTreeSet::new());
-    super::plugins::publish();
     let mut now = BTreeSet::new();
-    let set = |gauge: &'static str, [namespace, service, endpoint]: &Names, value: f64| {
-        let labels = [
-            ("namespace", namespace.to_string()),
-            ("service", service.to_string()),
-            ("endpoint", endpoint.to_string()),
-        ];
-        gauge!(gauge, &labels).set(value);
-    };
+    let labels = |names: &Names| labels(&["namespace", "service", "endpoint"], names);
     for (names, seen) in watched() {
         let values = [
             (HEALTHY, seen.health.map(|h| f64::from(h == "healthy"))),
@@ -86,14 +77,14 @@ pub fn publish() {
         ];
         for (gauge, value) in values {
             if let Some(value) = value {
-                set(gauge, &names, value);
+                gauge!(target: CURRENT, gauge, labels(&names)).set(value);
                 now.insert((gauge, names.clone()));
             }
         }
     }
     let mut published = PUBLISHED.lock();
     for (gauge, names) in published.difference(&now) {
-        set(gauge, names, f64::from(*gauge == HEALTHY));
+        gauge!(target: GONE, *gauge, labels(names)).set(u8::from(*gauge == HEALTHY));
     }
     *published = now;
 }

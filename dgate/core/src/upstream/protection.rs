@@ -48,7 +48,7 @@ impl Protection {
 impl Watched for Protection {
     fn seen(&self) -> Seen {
         Seen {
-            breaker: self.breaker.as_ref().map(|b| b.state().as_str()),
+            breaker: self.breaker.as_ref().map(|b| b.word()),
             inflight: self.inflight.as_ref().map(|i| i.under_way() as u64),
             waiting: self.inflight.as_ref().map(|i| i.waiting() as u64),
             ..Seen::default()

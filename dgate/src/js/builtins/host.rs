@@ -3,6 +3,7 @@
 use crate::js::bridge::request::Request;
 use crate::js::engine::call::Timeout;
 use crate::js::engine::failure::thrown;
+use crate::js::engine::metrics::WAIT_UNTIL;
 use crate::js::engine::operation::Outcome;
 use crate::js::engine::text::Text;
 use crate::js::engine::vm::{Settled, vm};
@@ -97,8 +98,9 @@ fn ended<'js>(ctx: Ctx<'js>, call: f64, error: Opt<Value<'js>>) -> Result<()> {
     if let Some(error) = error.0 {
         let thrown = thrown(&ctx, CaughtError::Value(error));
         let text = call.module.describe(&thrown);
-        call.module
-            .log(&call.exchange(), "error", &format!("waitUntil: {text}"));
+        let exchange = call.exchange();
+        call.module.count_failure(&exchange, WAIT_UNTIL);
+        (call.module).log(&exchange, "error", &format!("{WAIT_UNTIL}: {text}"));
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ mod top_level;
 use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
 use crate::js::engine::env::{Env, Secrets};
 use crate::js::engine::meta::{Limits, Meta, Permissions};
+use crate::js::engine::metrics::ModuleMetrics;
 use crate::js::engine::services::Services;
 use crate::js::engine::store::{SecretStore, StateStore};
 use crate::js::engine::trace::{Maps, SourceFile};
@@ -20,13 +21,12 @@ use crate::js::hooks::{Inner, JsModule};
 use crate::js::invocation::group::Group;
 use crate::resource::{Isolation, Language, Module};
 use bytecode::{bytecode, loading_failed};
-use dgate_core::metrics::{Subject, tally};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile};
 use futures_util::FutureExt;
 use imports::{check_imports, groups, misspelt, specifiers};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The parts that all modules of a gateway share: the client for `fetch`, caches and stores. Cloning it costs one
@@ -231,6 +231,8 @@ impl Engine {
             let module = &one.module;
             let (hooks, handler) =
                 handlers::choose(module, *exports).map_err(|fault| vec![fault])?;
+            let metrics = ModuleMetrics::of(namespace, &module.name);
+            metrics.expect(hooks, handler, !module.schedule.is_empty());
             let meta = Meta {
                 namespace: namespace.into(),
                 name: module.name.as_str().into(),
@@ -256,9 +258,8 @@ impl Engine {
                 services: self.0.clone(),
                 cache: self.0.cache(namespace, since),
                 maps: maps.clone(),
-                tally: tally(Subject::Module, namespace, &module.name, ""),
+                metrics,
                 index,
-                entries: OnceLock::new(),
             };
             let inner = Inner {
                 meta: Arc::new(meta),

@@ -197,7 +197,7 @@ impl Call {
     }
 
     /// Logs and counts a failure.
-    pub(crate) fn note(&self, what: &str, failure: &Failure) {
+    pub(crate) fn note(&self, what: &'static str, failure: &Failure) {
         let interrupted = self.interrupted.get();
         self.module
             .note(&self.exchange(), what, failure, interrupted);

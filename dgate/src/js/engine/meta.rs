@@ -3,14 +3,13 @@
 use super::cache::Cache;
 use super::env::Env;
 use super::failure::{Failure, Limit, Thrown};
+use super::metrics::ModuleMetrics;
 use super::outside::Said;
 use super::services::Services;
 use super::trace::Maps;
 use crate::resource::{NetPermission, OnError};
-use dgate_core::metrics::Tally;
 use dgate_core::{Exchange, Target};
-use metrics::Histogram;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The limits of each invocation.
@@ -71,12 +70,9 @@ pub(crate) struct Meta {
     pub(crate) cache: Cache,
     /// The source maps of all modules in the group, because stack traces cross modules.
     pub(crate) maps: Arc<Maps>,
-    /// Counts the runs of its hooks.
-    pub(crate) tally: Arc<Tally>,
+    pub(crate) metrics: Arc<ModuleMetrics>,
     /// Its index in its group.
     pub(crate) index: usize,
-    /// How long it blocked its thread.
-    pub(crate) entries: OnceLock<Histogram>,
 }
 
 impl Meta {
@@ -113,16 +109,9 @@ impl Meta {
 
     /// Records how long the module blocked its thread. Short entries, which are most, are not recorded, to save time.
     pub(crate) fn entered(&self, exchange: &Exchange, took: Duration) {
-        if exchange.is_shadow() {
-            return;
+        if !exchange.is_shadow() {
+            self.metrics.entered(took);
         }
-        let entries = self.entries.get_or_init(|| {
-            metrics::histogram!(
-                "dgate_js_entry_seconds",
-                "namespace" => self.namespace.to_string(), "module" => self.name.to_string(),
-            )
-        });
-        entries.record(took);
     }
 
     fn write(&self, exchange: &Exchange, level: &str, text: &str, failure: bool) {
@@ -147,7 +136,7 @@ impl Meta {
             ($level:expr) => {
                 tracing::event!(
                     target: "dgate::module", $level,
-                    { "exchange.id" = exchange.id(), namespace, module, route, shadow },
+                    { "exchange.id" = exchange.id(), namespace, module, route, shadow, trace_id = exchange.trace() },
                     "{text}"
                 )
             };
@@ -167,7 +156,7 @@ impl Meta {
     pub(crate) fn note(
         &self,
         exchange: &Exchange,
-        hook: &str,
+        hook: &'static str,
         failure: &Failure,
         interrupted: Option<&String>,
     ) {
@@ -176,18 +165,23 @@ impl Meta {
                 if let Some(observer) = exchange.observer() {
                     observer.module_limit();
                 }
-                let namespace = self.namespace.to_string();
-                metrics::counter!(
-                    "dgate_module_limit_exceeded_total",
-                    "limit" => limit.as_str(), "namespace" => namespace, "module" => self.name.to_string(),
-                )
-                .increment(u64::from(!exchange.is_shadow()));
+                if !exchange.is_shadow() {
+                    self.metrics.exceeded(*limit);
+                }
                 self.with_stack(self.limit(*limit), interrupted.map_or("", String::as_str))
             }
             Failure::Thrown(thrown) => self.describe(thrown),
             Failure::Broken(what) => format!("bug in the gateway: {what}"),
         };
+        self.count_failure(exchange, hook);
         self.write(exchange, "error", &format!("{hook}: {text}"), true);
+    }
+
+    /// Counts a failure, unless it is that of a copy.
+    pub(crate) fn count_failure(&self, exchange: &Exchange, hook: &'static str) {
+        if !exchange.is_shadow() {
+            self.metrics.failed(hook);
+        }
     }
 
     /// The message for an exceeded limit.

@@ -17,6 +17,7 @@ pub(super) mod glue;
 pub(super) mod imports;
 pub(super) mod json;
 pub(super) mod meta;
+pub(super) mod metrics;
 pub(super) mod onward;
 pub(super) mod operation;
 pub(super) mod outside;

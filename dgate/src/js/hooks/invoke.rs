@@ -127,7 +127,10 @@ impl JsModule {
         let (owner, is_copy) = (call.clone(), ctx.is_shadow());
         let end = move |result: Result<T, Failure>| {
             if !is_copy {
-                owner.module.tally.ended(result.is_ok(), begun.elapsed());
+                owner
+                    .module
+                    .metrics
+                    .ran(hook, result.is_ok(), begun.elapsed());
             }
             result.map_err(|failure| owner.error(hook, failure))
         };

@@ -45,7 +45,8 @@ impl JsModule {
         let result = driver
             .handle()
             .block_on(self.scheduled(call.clone(), cron, time));
-        meta.tally.ended(result.is_ok(), begun.elapsed());
+        meta.metrics
+            .ran(Hook::Scheduled, result.is_ok(), begun.elapsed());
         if let Err(failure) = &result {
             call.note(Hook::Scheduled.name(), failure);
         } else {

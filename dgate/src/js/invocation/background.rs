@@ -11,6 +11,7 @@ use super::slot::Slot;
 use super::{Invocation, Stage};
 use crate::js::engine::call::Call;
 use crate::js::engine::failure::Failure;
+use crate::js::engine::metrics::WAIT_UNTIL;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -108,7 +109,7 @@ impl Invocation {
             && self.call.background.load(Relaxed) > 0
         {
             let what = match self.call.sending() {
-                0 => "waitUntil",
+                0 => WAIT_UNTIL,
                 _ => "sending a stream",
             };
             self.call.note(what, &failure);

@@ -281,9 +281,8 @@ impl World {
             services: self.services.clone(),
             cache: Cache::new(),
             maps: self.maps.clone(),
-            tally: Arc::default(),
+            metrics: Arc::default(),
             index: 0,
-            entries: OnceLock::new(),
         };
         let exchange = Held::Kept(Exchange::new(Client::default()));
         Call::new(Arc::new(meta), exchange)

@@ -4,6 +4,7 @@
 mod certificates;
 mod consumers;
 mod env;
+mod errors;
 mod matching;
 mod modules;
 mod notices;

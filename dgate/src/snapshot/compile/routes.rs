@@ -391,8 +391,6 @@ impl Run<'_> {
             info.service_tags.clone_from(&service.tags);
             info.service_urls = service.urls.iter().map(|e| e.url().to_owned()).collect();
         }
-        info.metrics = RouteMetrics::new(namespace_name.clone(), name.clone())
-            .to_service(info.service.clone().unwrap_or_default());
         let timeouts = [Some(&spec.timeouts), service.map(|s| &s.timeouts)];
         let request = timeouts.into_iter().flatten().find_map(|t| t.request);
         info.body_timeout = request.map_or(Some(BODY_TIMEOUT), |limit| limit.get().map(Into::into));
@@ -422,6 +420,14 @@ impl Run<'_> {
                 upstream,
             ),
         };
+        let has = super::errors::Has {
+            plugins: !parts.plugins.is_empty(),
+            authentication: parts.authenticating > 0,
+            modules: !inputs.modules.is_empty(),
+        };
+        info.metrics = RouteMetrics::new(info.namespace.clone(), info.name.clone())
+            .to_service(info.service.clone().unwrap_or_default())
+            .expecting(&super::errors::likely(service.map(|s| &**s), has));
         let limit = BodyLimitLayer::of_route(info.max_body);
         let owners = [
             Some(&inputs.namespace),

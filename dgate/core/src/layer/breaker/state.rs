@@ -7,7 +7,7 @@ use super::config::BreakerConfig;
 use super::window::Window;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::metrics::Names;
+use crate::metrics::{BreakerMetrics, Names};
 use http::{HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl BreakerState {
 #[derive(Debug)]
 pub struct Breaker {
     config: BreakerConfig,
-    names: Option<Names>,
+    metrics: Option<Arc<BreakerMetrics>>,
     begun: Instant,
     window: Window,
     /// Number of failures since the last success.
@@ -90,7 +90,7 @@ impl Breaker {
         Self {
             window: Window::new(config.window.get()),
             config,
-            names: None,
+            metrics: None,
             begun: Instant::now(),
             row: AtomicU32::new(0),
             phase: AtomicU64::new(0),
@@ -102,7 +102,7 @@ impl Breaker {
     /// A closed breaker that uses these names in logs and metrics: namespace, service, endpoint.
     pub fn named(config: BreakerConfig, names: Names) -> Self {
         Self {
-            names: Some(names),
+            metrics: Some(BreakerMetrics::of(names)),
             ..Self::new(config)
         }
     }
@@ -115,6 +115,14 @@ impl Breaker {
     /// The state. An open circuit stays open until the first call after its time is over.
     pub fn state(&self) -> BreakerState {
         self.phase().state()
+    }
+
+    /// The state for statistics: an open circuit whose time is over is half-open, also without calls.
+    pub(crate) fn word(&self) -> &'static str {
+        match self.state() {
+            BreakerState::Open if self.admits() => BreakerState::HalfOpen.as_str(),
+            state => state.as_str(),
+        }
     }
 
     /// Whether a call would pass now. Does not read the clock while the circuit is closed.
@@ -272,17 +280,13 @@ impl Breaker {
     /// Must be called with the lock held.
     fn change(&self, of: Phase, to: BreakerState) {
         self.phase.store(of.next(to).0, SeqCst);
-        let Some([namespace, service, endpoint]) = &self.names else {
+        let Some(metrics) = &self.metrics else {
             return;
         };
+        let [namespace, service, endpoint] = &metrics.names;
         let (state, endpoint) = (to.as_str(), &**endpoint);
         if to == BreakerState::Open {
-            let labels = [
-                ("namespace", namespace.to_string()),
-                ("service", service.to_string()),
-                ("endpoint", endpoint.to_owned()),
-            ];
-            metrics::counter!("dgate_circuit_breaker_opened_total", &labels).increment(1);
+            metrics.opened().increment(1);
             let retry_in = self.retry_in();
             tracing::warn!(%namespace, upstream = %service, endpoint, state, ?retry_in, "circuit breaker changed");
         } else {

@@ -15,6 +15,7 @@ pub use policy::{Budget, BudgetConfig, Condition, RetryConfig, RetryPolicy};
 use crate::body::{Body, BoxError, BoxFuture, Request, RequestBody, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
+use crate::layer::trace::rate::Rate;
 use crate::pipeline::Inner;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, Tower};
 use crate::pipeline::timer::{Timer, run_within};
@@ -177,6 +178,26 @@ async fn wait(pause: Duration) {
     }
 }
 
+#[cold]
+fn report_no_budget(ctx: &Exchange) {
+    static RATE: Rate = Rate::new(1);
+    let Some(metrics) = ctx.route_metrics() else {
+        return;
+    };
+    metrics.no_budget_to_retry();
+    if let Some(suppressed) = RATE.admit() {
+        let route = ctx.route();
+        tracing::warn!(
+            exchange.id = ctx.id(),
+            trace_id = ctx.trace(),
+            namespace = route.map(|route| &*route.namespace),
+            service = route.and_then(|route| route.service.as_deref()),
+            suppressed = Some(suppressed).filter(|count| *count > 0),
+            "request is not retried, because `retry.budget` of the service is used up"
+        );
+    }
+}
+
 /// The attempts of one request.
 struct Tries<'a> {
     policy: &'a RetryPolicy,
@@ -245,6 +266,7 @@ impl<'a> Tries<'a> {
             return lost();
         }
         if !unsent && !policy.budget_for(ctx).withdraw() {
+            report_no_budget(ctx);
             return None;
         }
         let pause = match (&*result, elsewhere) {

@@ -15,6 +15,12 @@ pub trait Resolve: Send + Sync + 'static {
     /// Called when an address of the host accepts no connections. A resolver with a cache should drop its entry,
     /// because the host is resolved again. The default does nothing.
     fn outdated(&self, _host: &str) {}
+
+    /// The reason why the last result for a host has old addresses. The default is `None`: results are current.
+    #[doc(hidden)]
+    fn failure(&self, _host: &str) -> Option<String> {
+        None
+    }
 }
 
 /// The addresses of a host.

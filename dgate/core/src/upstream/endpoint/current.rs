@@ -9,12 +9,13 @@ use super::dns::{AGAIN_IN, TTL};
 use super::set::{Addresses, EndpointsConfig, Set};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
+use crate::metrics::{EndpointMetrics, NameMetrics};
 use crate::target::Target;
 use crate::upstream::client::{Client, LOOKUP_TIMEOUT};
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
@@ -116,7 +117,8 @@ impl Endpoints {
             let any = named.keys().next().cloned();
             any.and_then(|any| named.remove(&any));
         }
-        let made = Endpoint::new(target.clone(), None, None, self.client().limits)
+        let metrics = (self.config.names(EndpointMetrics::DYNAMIC)).map(EndpointMetrics::of);
+        let made = Endpoint::new(target.clone(), metrics, None, self.client().limits)
             .map(Arc::new)
             .map_err(|e| Error::new(ErrorKind::Internal).with_cause(e))?;
         named.insert(target, made.clone());
@@ -150,8 +152,8 @@ impl Endpoints {
 }
 
 async fn follow(weak: Weak<Endpoints>, config: Arc<EndpointsConfig>, again: Arc<Notify>) {
-    // Names that fail at the moment, so that each failure is logged once.
-    let mut failing = BTreeSet::new();
+    let of_host = |host| (host, NameMetrics::of(config.names(host)));
+    let states: BTreeMap<_, _> = config.hosts().map(of_host).collect();
     loop {
         let begun = Instant::now();
         let asked = config.hosts().map(|host| {
@@ -169,16 +171,20 @@ async fn follow(weak: Weak<Endpoints>, config: Arc<EndpointsConfig>, again: Arc<
                 Ok(Ok(answer)) if !answer.addresses.is_empty() => {
                     next = next.min(answer.ttl);
                     found.insert(host.into(), ordered(answer.addresses));
-                    if failing.remove(host) {
-                        let (namespace, upstream) = config.name_of();
-                        tracing::info!(
-                            namespace,
-                            upstream,
-                            host,
-                            "host name can be resolved again"
-                        );
+                    if let Some(reason) = config.client.resolver.failure(host) {
+                        reason
+                    } else {
+                        if states[host].set_unresolved(false) {
+                            let (namespace, upstream) = config.name_of();
+                            tracing::info!(
+                                namespace,
+                                upstream,
+                                host,
+                                "host name can be resolved again"
+                            );
+                        }
+                        continue;
                     }
-                    continue;
                 }
                 Ok(Ok(_)) => "the name has no address".to_owned(),
                 Ok(Err(error)) => error.to_string(),
@@ -186,7 +192,7 @@ async fn follow(weak: Weak<Endpoints>, config: Arc<EndpointsConfig>, again: Arc<
             };
             next = next.min(AGAIN_IN);
             let kept = found.contains_key(host);
-            if failing.insert(host.to_owned()) {
+            if states[host].set_unresolved(true) {
                 let (namespace, upstream) = config.name_of();
                 tracing::warn!(
                     namespace,

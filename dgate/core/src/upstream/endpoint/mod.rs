@@ -26,7 +26,7 @@ pub(super) use state::breaker;
 use super::client::Peer;
 use super::config::Limits;
 use crate::body::BoxError;
-use crate::metrics::{Names, Tally};
+use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use http::HeaderValue;
 use reach::Reach;
@@ -39,7 +39,7 @@ pub(super) struct Endpoint {
     pub(super) peer: Peer,
     pub(super) host: HeaderValue,
     /// Present if the upstream has a name.
-    tally: Option<Arc<Tally>>,
+    metrics: Option<Arc<EndpointMetrics>>,
     state: Option<Arc<EndpointState>>,
     reach: Arc<Reach>,
 }
@@ -47,7 +47,7 @@ pub(super) struct Endpoint {
 impl Endpoint {
     fn new(
         target: Target,
-        tally: Option<Arc<Tally>>,
+        metrics: Option<Arc<EndpointMetrics>>,
         names: Option<Names>,
         limits: Limits,
     ) -> Result<Self, BoxError> {
@@ -56,7 +56,7 @@ impl Endpoint {
         Ok(Self {
             host: HeaderValue::from_str(target.authority())?,
             peer: Peer::new(target, limits, move || reached.connected()),
-            tally,
+            metrics,
             state: None,
             reach,
         })

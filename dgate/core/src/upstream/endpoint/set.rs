@@ -7,7 +7,7 @@ use super::health::{HealthConfig, Probe};
 use super::state::{EndpointState, StateConfig};
 use crate::body::BoxError;
 use crate::layer::breaker::BreakerConfig;
-use crate::metrics::{self, Names, Subject};
+use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::Client;
 use std::collections::BTreeMap;
@@ -77,9 +77,7 @@ impl EndpointsConfig {
                     ..Endpoint::clone(known)
                 },
                 None => {
-                    let named = self.name.as_ref().map(|(namespace, name)| {
-                        metrics::tally(Subject::Endpoint, namespace, name, label)
-                    });
+                    let named = self.names(label).map(EndpointMetrics::of);
                     Endpoint::new(target.clone(), named, self.names(label), limits)?
                 }
             };

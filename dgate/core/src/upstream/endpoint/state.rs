@@ -93,7 +93,7 @@ impl Watched for EndpointState {
     fn seen(&self) -> Seen {
         Seen {
             health: self.health.as_ref().map(|h| h.word()),
-            breaker: self.breaker.as_ref().map(|b| b.state().as_str()),
+            breaker: self.breaker.as_ref().map(|b| b.word()),
             inflight: self.load.as_ref().map(|l| l.under_way() as u64),
             ..Seen::default()
         }

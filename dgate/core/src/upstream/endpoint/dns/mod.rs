@@ -108,6 +108,12 @@ impl Resolve for System {
             known.state.lock().expire();
         }
     }
+
+    fn failure(&self, host: &str) -> Option<String> {
+        let known = self.names.lock().get(host).cloned()?;
+        let state = known.state.lock();
+        state.error.clone().filter(|_| state.is_stale)
+    }
 }
 
 fn is_private(address: &IpAddr) -> bool {
@@ -153,6 +159,8 @@ struct State {
     asked: Option<(Instant, Instant)>,
     stamp: Stamp,
     error: Option<String>,
+    /// Whether the last lookup has failed for a family that has earlier addresses.
+    is_stale: bool,
     /// Number of lookups in a row without an address.
     missed: u32,
 }
@@ -176,7 +184,9 @@ impl Name {
 
     /// Completes a lookup with the results of both families.
     fn settles(&self, records: [Records; 2]) {
+        let is_stale = self.keeps_addresses(&records);
         let mut state = self.state.lock();
+        state.is_stale = is_stale;
         let mut ttl = TTL.1;
         let mut error = None;
         let found = |records: &Records| matches!(records, Records::Addresses(..));

@@ -1,0 +1,146 @@
+//! The metrics of a service: of its endpoints, its circuit breakers and its host names.
+
+use super::family::{Family, labels};
+use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, tally};
+use http::StatusCode;
+use metrics::{Counter, Histogram, Label, counter, gauge, histogram};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+const KEYS: [&str; 3] = ["namespace", "service", "endpoint"];
+/// The index of attempts without a response.
+const FAILED: usize = CLASSES.len();
+
+static ENDPOINTS: Family<EndpointMetrics> = Family::new();
+static BREAKERS: Family<BreakerMetrics> = Family::new();
+static HOSTS: Family<NameMetrics> = Family::new();
+
+/// The attempts at an endpoint.
+#[derive(Default)]
+pub(crate) struct EndpointMetrics {
+    names: Names,
+    tally: Option<Arc<Tally>>,
+    requests: [OnceLock<Counter>; FAILED + 1],
+    duration: OnceLock<Histogram>,
+}
+
+impl EndpointMetrics {
+    /// The endpoint label for all URLs that hooks choose, whose number has no limit.
+    pub(crate) const DYNAMIC: &str = "dynamic";
+
+    pub(crate) fn of(names: Names) -> Arc<Self> {
+        ENDPOINTS.get(names, |names| {
+            let [namespace, service, endpoint] = &names;
+            Self {
+                tally: (**endpoint != *Self::DYNAMIC)
+                    .then(|| tally(Subject::Endpoint, namespace, service, endpoint)),
+                names,
+                ..Self::default()
+            }
+        })
+    }
+
+    /// Records a response, with the time until its head.
+    pub(crate) fn answered(&self, status: StatusCode, latency: Duration) {
+        self.count(class_of(status), latency);
+        if let Some(tally) = &self.tally {
+            tally.answered(status, latency);
+        }
+    }
+
+    /// Records an attempt without a response.
+    pub(crate) fn failed(&self, latency: Duration) {
+        self.count(FAILED, latency);
+        if let Some(tally) = &self.tally {
+            tally.ended(false, latency);
+        }
+    }
+
+    #[inline]
+    fn count(&self, class: usize, latency: Duration) {
+        self.requests(class).increment(1);
+        let duration = || {
+            histogram!(
+                "dgate_upstream_duration_seconds",
+                labels(&KEYS, &self.names)
+            )
+        };
+        (self.duration.get_or_init(duration)).record(latency.as_secs_f64());
+    }
+
+    #[inline]
+    fn requests(&self, class: usize) -> &Counter {
+        self.requests[class].get_or_init(|| {
+            let mut labels = labels(&KEYS, &self.names);
+            labels.push(Label::new(
+                "status",
+                *CLASSES.get(class).unwrap_or(&"error"),
+            ));
+            counter!("dgate_upstream_requests_total", labels)
+        })
+    }
+}
+
+/// The openings of a circuit breaker.
+#[derive(Debug)]
+pub(crate) struct BreakerMetrics {
+    pub(crate) names: Names,
+    opened: OnceLock<Counter>,
+}
+
+// A counter has no state that a panic could break, and programs may rely on this trait of a breaker.
+impl std::panic::RefUnwindSafe for BreakerMetrics {}
+
+impl BreakerMetrics {
+    pub(crate) fn of(names: Names) -> Arc<Self> {
+        BREAKERS.get(names, |names| Self {
+            names,
+            opened: OnceLock::new(),
+        })
+    }
+
+    pub(crate) fn opened(&self) -> &Counter {
+        let labels = || labels(&KEYS, &self.names);
+        (self.opened).get_or_init(|| counter!("dgate_circuit_breaker_opened_total", labels()))
+    }
+}
+
+/// Whether DNS knows a host name of a service.
+#[derive(Default)]
+pub(crate) struct NameMetrics {
+    names: Names,
+    unresolved: AtomicBool,
+}
+
+impl NameMetrics {
+    /// A service without a name has no series.
+    pub(crate) fn of(names: Option<Names>) -> Arc<Self> {
+        names.map_or_else(Arc::default, |names| {
+            HOSTS.get(names, |names| Self {
+                names,
+                ..Self::default()
+            })
+        })
+    }
+
+    /// Sets the state, and returns whether it has changed.
+    pub(crate) fn set_unresolved(&self, unresolved: bool) -> bool {
+        self.unresolved.swap(unresolved, Relaxed) != unresolved
+    }
+}
+
+/// Lets the counters of errors and openings start at 0, and sets the gauges of names.
+pub(super) fn publish() {
+    for endpoint in ENDPOINTS.living() {
+        (5..=FAILED).for_each(|class| endpoint.requests(class).increment(0));
+    }
+    for breaker in BREAKERS.living() {
+        breaker.opened().increment(0);
+    }
+    for host in HOSTS.living() {
+        let labels = labels(&["namespace", "service", "host"], &host.names);
+        gauge!(target: CURRENT, "dgate_name_unresolved", labels)
+            .set(u8::from(host.unresolved.load(Relaxed)));
+    }
+}

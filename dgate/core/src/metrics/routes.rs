@@ -1,0 +1,273 @@
+//! The metrics of each route.
+
+use super::exemplars::{Exemplar, Exemplars};
+use super::family::{Family, labels};
+use super::{CLASSES, Names, Subject, Tally, class_of, consumers, tally};
+use crate::error::ErrorKind;
+use crate::exchange::Exchange;
+use http::StatusCode;
+use metrics::{Counter, Histogram, Label, counter, histogram};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
+
+/// With more routes than this, the counters of a route start at 0 only after its first request. Each route has about
+/// ten of them, and Prometheus would store them all.
+const MANY_ROUTES: usize = 1000;
+const KINDS: usize = ErrorKind::ALL.len();
+const _: () = assert!(KINDS <= u64::BITS as usize);
+
+/// By namespace, route and rollout.
+static ROUTES: Family<Route> = Family::new();
+/// By namespace, route and `SERVICE` or `ROLLOUT/SERVICE`.
+static ROUTED: Family<Routed> = Family::new();
+
+static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
+    use ErrorKind::*;
+    RouteMetrics::new("".into(), "".into()).expecting(&[
+        BadRequest,
+        HeadersTooLarge,
+        NoRoute,
+        RequestTimeout,
+        UriTooLong,
+    ])
+});
+
+/// The metric handles of one route.
+pub struct RouteMetrics(Arc<Routed>);
+
+/// The handles that stay if the route gets another service.
+#[derive(Default)]
+struct Route {
+    names: Names,
+    requests: [OnceLock<Counter>; CLASSES.len()],
+    duration: OnceLock<Histogram>,
+    exemplars: Exemplars,
+    bytes: OnceLock<Counter>,
+    retries: OnceLock<Counter>,
+    too_large: OnceLock<Counter>,
+    no_budget: OnceLock<Counter>,
+}
+
+/// A route with one service.
+struct Routed {
+    route: Arc<Route>,
+    service: Arc<str>,
+    tally: OnceLock<Arc<Tally>>,
+    errors: OnceLock<Box<[OnceLock<Counter>; KINDS]>>,
+    /// A bit for each kind of error whose counter starts at 0.
+    expected: AtomicU64,
+}
+
+impl Default for RouteMetrics {
+    /// The handles for requests without a route.
+    fn default() -> Self {
+        Self(UNROUTED.0.clone())
+    }
+}
+
+impl RouteMetrics {
+    /// Creates the handles for these labels. They are registered at their first use.
+    pub fn new(namespace: Arc<str>, route: Arc<str>) -> Self {
+        Self::of([namespace, route, Arc::default()], Arc::default())
+    }
+
+    fn of(names: Names, service: Arc<str>) -> Self {
+        let route = ROUTES.get(names, |names| Route {
+            names,
+            ..Route::default()
+        });
+        Self(ROUTED.get(route.names_with(&service), |_| Routed {
+            route,
+            service,
+            tally: OnceLock::new(),
+            errors: OnceLock::new(),
+            expected: AtomicU64::new(0),
+        }))
+    }
+
+    /// Adds the name of the route's service.
+    pub fn to_service(self, service: Arc<str>) -> Self {
+        Self::of(self.0.route.names.clone(), service)
+    }
+
+    /// Lets the counters of these errors start at 0. Prometheus sees no increase in a counter that appears at 30.
+    #[doc(hidden)]
+    pub fn expecting(self, kinds: &[ErrorKind]) -> Self {
+        let bits = kinds.iter().fold(0, |bits, kind| bits | 1 << *kind as u32);
+        self.0.expected.fetch_or(bits, Relaxed);
+        self
+    }
+
+    /// Separate counters for the same route in the candidate of a rollout. Its series have the label `rollout`.
+    pub fn of_rollout(&self, id: u64) -> Self {
+        let [namespace, route, _] = self.0.route.names.clone();
+        let names = [namespace, route, id.to_string().into()];
+        let made = Self::of(names, self.0.service.clone());
+        let expected = self.0.expected.load(Relaxed);
+        made.0.expected.fetch_or(expected, Relaxed);
+        made
+    }
+
+    /// Records one finished response.
+    pub fn answered(&self, status: StatusCode, bytes: u64, latency: Duration) {
+        self.0.answered(status, bytes, latency, || None);
+    }
+
+    /// Records the end of an exchange.
+    pub(crate) fn ended(
+        &self,
+        ctx: &Exchange,
+        status: StatusCode,
+        bytes: u64,
+        latency: Duration,
+        error: Option<ErrorKind>,
+    ) {
+        self.0.answered(status, bytes, latency, || ctx.trace_id());
+        if let Some(kind) = error {
+            self.0.errors(kind).increment(1);
+        }
+        consumers::answered(ctx, status);
+    }
+
+    /// Records an attempt at the upstream after the first one.
+    pub fn retried(&self) {
+        self.0.route.retries().increment(1);
+    }
+
+    /// Records that a retry was not possible because the request body exceeds the retry buffer.
+    pub fn too_large_to_retry(&self) {
+        self.0.route.too_large().increment(1);
+    }
+
+    /// Records that a retry was not possible because the retry budget is used up.
+    pub(crate) fn no_budget_to_retry(&self) {
+        self.0.route.no_budget().increment(1);
+    }
+}
+
+impl Route {
+    fn labels(&self, more: impl IntoIterator<Item = Label>) -> Vec<Label> {
+        let mut all = labels(&["namespace", "route"], &self.names);
+        all.extend(more);
+        let rollout = Some(&self.names[2]).filter(|id| !id.is_empty());
+        all.extend(rollout.map(|id| Label::new("rollout", id.clone())));
+        all
+    }
+
+    fn names_with(&self, service: &Arc<str>) -> Names {
+        let [namespace, route, rollout] = self.names.clone();
+        match rollout.is_empty() {
+            true => [namespace, route, service.clone()],
+            false => [namespace, route, format!("{rollout}/{service}").into()],
+        }
+    }
+
+    #[inline]
+    fn requests(&self, class: usize) -> &Counter {
+        self.requests[class].get_or_init(|| {
+            let labels = self.labels([Label::new("status", CLASSES[class])]);
+            counter!("dgate_requests_total", labels)
+        })
+    }
+
+    fn retries(&self) -> &Counter {
+        (self.retries).get_or_init(|| counter!("dgate_upstream_attempts_total", self.labels([])))
+    }
+
+    fn too_large(&self) -> &Counter {
+        (self.too_large).get_or_init(|| self.skipped("body_too_large"))
+    }
+
+    fn no_budget(&self) -> &Counter {
+        self.no_budget.get_or_init(|| self.skipped("budget"))
+    }
+
+    fn skipped(&self, reason: &'static str) -> Counter {
+        let labels = self.labels([Label::new("reason", reason)]);
+        counter!("dgate_retries_skipped_total", labels)
+    }
+}
+
+impl Routed {
+    #[inline]
+    fn answered(
+        &self,
+        status: StatusCode,
+        bytes: u64,
+        latency: Duration,
+        trace_id: impl FnOnce() -> Option<[u8; 32]>,
+    ) {
+        let (route, seconds) = (&*self.route, latency.as_secs_f64());
+        route.requests(class_of(status)).increment(1);
+        (route.duration)
+            .get_or_init(|| histogram!("dgate_request_duration_seconds", route.labels([])))
+            .record(seconds);
+        route.exemplars.offer(seconds, trace_id);
+        let tally = self.tally.get_or_init(|| {
+            let subject = match route.names[2].is_empty() {
+                true => Subject::Route,
+                false => Subject::Candidate,
+            };
+            let [namespace, name, part] = route.names_with(&self.service);
+            tally(subject, &namespace, &name, &part)
+        });
+        tally.answered(status, latency);
+        if bytes > 0 {
+            (route.bytes)
+                .get_or_init(|| counter!("dgate_response_bytes_total", route.labels([])))
+                .increment(bytes);
+        }
+    }
+
+    #[cold]
+    fn errors(&self, kind: ErrorKind) -> &Counter {
+        let all = (self.errors).get_or_init(|| Box::new([const { OnceLock::new() }; KINDS]));
+        all[kind as usize].get_or_init(|| {
+            let labels = self.route.labels([
+                Label::new("service", self.service.clone()),
+                Label::new("kind", kind.code()),
+            ]);
+            counter!("dgate_errors_total", labels)
+        })
+    }
+}
+
+/// Lets the counters of errors start at 0.
+pub(super) fn publish() {
+    LazyLock::force(&UNROUTED);
+    let all = ROUTED.living();
+    let are_few = all.len() <= MANY_ROUTES;
+    for one in &all {
+        let route = &one.route;
+        if !are_few && route.duration.get().is_none() {
+            continue;
+        }
+        (4..=5).for_each(|class| route.requests(class).increment(0));
+        if !one.service.is_empty() {
+            for counter in [route.retries(), route.too_large(), route.no_budget()] {
+                counter.increment(0);
+            }
+        }
+        let expected = one.expected.load(Relaxed);
+        for kind in ErrorKind::ALL {
+            if expected & 1 << *kind as u32 != 0 {
+                one.errors(*kind).increment(0);
+            }
+        }
+    }
+}
+
+/// The exemplars of `dgate_request_duration_seconds`, with the labels of their series.
+pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
+    let used = (ROUTES.living().into_iter()).filter(|route| route.duration.get().is_some());
+    used.map(|route| (route.labels([]), route.exemplars.read()))
+        .collect()
+}
+
+impl std::fmt::Debug for RouteMetrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [namespace, route, _] = &self.0.route.names;
+        write!(f, "RouteMetrics({namespace}/{route})")
+    }
+}

@@ -1,0 +1,97 @@
+//! The metrics of the gateway: their types, the lives of their series, and their help texts. `docs/metrics.md` lists
+//! the same ones.
+
+/// How long a series stays.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Life {
+    /// Until the process ends.
+    Process,
+    /// While a handle exists. A route, endpoint, module or consumer keeps its handles.
+    Resource,
+    /// While it is set for each scrape.
+    Scrape,
+}
+
+pub(super) struct Metric {
+    name: &'static str,
+    pub(super) kind: &'static str,
+    pub(super) life: Life,
+    pub(super) help: &'static str,
+}
+
+pub(super) fn find(name: &str) -> Option<&'static Metric> {
+    ALL.iter().find(|metric| metric.name == name)
+}
+
+macro_rules! catalog {
+    ($($name:ident $kind:ident $life:ident $help:literal;)*) => {
+        static ALL: &[Metric] = &[$(Metric {
+            name: stringify!($name),
+            kind: stringify!($kind),
+            life: Life::$life,
+            help: $help,
+        }),*];
+    };
+}
+
+catalog! {
+    dgate_build_info gauge Process "1, with the release of the gateway.";
+    dgate_cache_requests_total counter Scrape "Requests of a cache, by result.";
+    dgate_cache_size_bytes gauge Scrape "Memory of the responses in a cache.";
+    dgate_certificate_expiry_timestamp_seconds gauge Scrape "When a certificate expires.";
+    dgate_certificate_orders_total counter Process "Attempts to get a certificate.";
+    dgate_circuit_breaker_opened_total counter Resource "How often a circuit breaker has opened.";
+    dgate_circuit_breaker_state gauge Scrape "0 closed, 1 half-open, 2 open.";
+    dgate_cluster_applied_revision gauge Scrape "The revision that this node has applied.";
+    dgate_cluster_certificate_expiry_timestamp_seconds gauge Scrape "When the certificate of this node, or of its authority, expires.";
+    dgate_cluster_expected_voters gauge Scrape "The setting cluster.expect.";
+    dgate_cluster_has_leader gauge Scrape "1 if this node is or reaches a leader that has a majority.";
+    dgate_cluster_lag_entries gauge Scrape "Committed log entries that this node has not applied yet.";
+    dgate_cluster_leader gauge Scrape "1 if this node leads its cluster.";
+    dgate_cluster_leader_changes_total counter Process "Elections that this node has seen a node win, after the first one.";
+    dgate_cluster_log_size_bytes gauge Process "Size of the entries in the log of the cluster.";
+    dgate_cluster_nodes gauge Scrape "Nodes of the cluster.";
+    dgate_cluster_reachable_voters gauge Scrape "Voters that answer this node and can write their log.";
+    dgate_cluster_role gauge Scrape "1 for the role of this node.";
+    dgate_cluster_state_hash gauge Scrape "The first 12 hex digits of the state hash as a number.";
+    dgate_cluster_voters gauge Scrape "Nodes of the cluster that vote.";
+    dgate_config_info gauge Scrape "1, with the revision and the hash of the configuration that serves requests.";
+    dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway has refused the last reload of its file.";
+    dgate_connections gauge Process "Open connections of clients.";
+    dgate_connections_refused_total counter Process "Connections that were refused or kept waiting.";
+    dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by class of status.";
+    dgate_endpoint_healthy gauge Scrape "1, or 0 for an endpoint that has failed its health checks.";
+    dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
+    dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
+    dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow.";
+    dgate_mirror_requests_total counter Scrape "Copies of the plugin mirror, by result.";
+    dgate_module_duration_seconds histogram Resource "Time of whole hooks, with their waits.";
+    dgate_module_errors_total counter Resource "Hooks that threw or were stopped.";
+    dgate_module_limit_exceeded_total counter Resource "Hooks that were stopped by a limit.";
+    dgate_name_unresolved gauge Scrape "1 while DNS fails for a host name of a service.";
+    dgate_request_duration_seconds histogram Resource "Time from the request head to the end of the response.";
+    dgate_requests_total counter Resource "Completed requests, by class of status.";
+    dgate_response_bytes_total counter Resource "Bytes of response bodies.";
+    dgate_retries_skipped_total counter Resource "Retries that were not made.";
+    dgate_rollout_notifications_total counter Process "Attempts to send a notification of a rollout.";
+    dgate_rollout_share_ratio gauge Scrape "Share of the clients that a candidate serves.";
+    dgate_rollout_state gauge Scrape "1 for the state of the newest rollout of a namespace.";
+    dgate_scheduled_runs_skipped_total counter Resource "Scheduled runs that did not start.";
+    dgate_split_requests_total counter Scrape "Requests that the plugin traffic-split has sent to a service.";
+    dgate_storage_failed gauge Scrape "1 after a failed write or sync, until the gateway restarts.";
+    dgate_storage_free_bytes gauge Scrape "Free space in the file system of the storage.";
+    dgate_storage_size_bytes gauge Scrape "Size of the database files.";
+    dgate_storage_sync_duration_seconds histogram Process "Time to make writes durable.";
+    dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, or the storage has failed.";
+    dgate_upstream_attempts_total counter Resource "Retries.";
+    dgate_upstream_duration_seconds histogram Resource "Time of an attempt until the response head or the failure.";
+    dgate_upstream_inflight_requests gauge Scrape "Requests in flight.";
+    dgate_upstream_requests_total counter Resource "Attempts at an endpoint, by class of status; error: no response.";
+    dgate_upstream_waiting_requests gauge Scrape "Requests in the queue of max_inflight.";
+    dgate_worker_busy_seconds_total counter Process "Time for which a worker was busy. Its rate is the load, from 0 to 1.";
+    process_cpu_seconds_total counter Scrape "Total user and system CPU time spent in seconds.";
+    process_max_fds gauge Scrape "Maximum number of open file descriptors.";
+    process_open_fds gauge Scrape "Number of open file descriptors.";
+    process_resident_memory_bytes gauge Scrape "Resident memory size in bytes.";
+    process_start_time_seconds gauge Scrape "Start time of the process since unix epoch in seconds.";
+}

@@ -1,0 +1,154 @@
+//! `/metrics`: the metrics of the `metrics` facade, for Prometheus.
+
+mod catalog;
+mod process;
+mod recorder;
+mod rollouts;
+mod text;
+
+use super::Shared;
+use super::blocking::off_the_runtime;
+use super::call::{Answer, Call};
+use super::problem::Refusal;
+use crate::resource::State;
+use crate::store::{DiskStatus, StoreError};
+use axum::response::IntoResponse;
+use dgate_core::content::list_items;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use metrics::{counter, gauge};
+use parking_lot::Mutex;
+use recorder::Recorder;
+use std::io::Write;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use text::Format;
+
+/// How often the series of deleted resources are removed if nobody scrapes.
+const SWEEP: Duration = Duration::from_secs(30);
+
+/// The metrics recorder of the process.
+#[derive(Clone)]
+pub struct Metrics(Option<Arc<Installed>>);
+
+struct Installed {
+    recorder: Arc<Recorder>,
+    /// The last state with its hash. A scrape holds the lock, because it sets the series that it then reads.
+    scraping: Mutex<(Weak<State>, String)>,
+}
+
+impl Metrics {
+    /// Installs the recorder once per process. If the program has already installed another one, that one gets the
+    /// metrics, and `/metrics` only contains a note.
+    pub fn install() -> Self {
+        static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
+        let installed = INSTALLED.get_or_init(|| {
+            let recorder = Arc::new(Recorder::default());
+            metrics::set_global_recorder(recorder.clone()).ok()?;
+            let swept = recorder.clone();
+            let sweep = move || {
+                loop {
+                    std::thread::sleep(SWEEP);
+                    swept.sweep();
+                }
+            };
+            // Without the thread, each scrape still removes series.
+            let _ = (std::thread::Builder::new().name("dgate-metrics".to_owned())).spawn(sweep);
+            Some(Arc::new(Installed {
+                recorder,
+                scraping: Mutex::default(),
+            }))
+        });
+        Self(installed.clone())
+    }
+}
+
+pub(super) async fn render(Call { shared, head, .. }: Call) -> Answer {
+    let Some(installed) = shared.metrics.0.clone() else {
+        let media = [(header::CONTENT_TYPE, Format::Prometheus.media_type())];
+        return Ok((media, "# this program uses its own metrics recorder\n").into_response());
+    };
+    let accepts = |name| quality(&head.headers, header::ACCEPT, name).unwrap_or(0.0);
+    let open = accepts("application/openmetrics-text");
+    let format = match open > 0.0 && open >= accepts("text/plain") {
+        true => Format::OpenMetrics,
+        false => Format::Prometheus,
+    };
+    let encoding = |name| quality(&head.headers, header::ACCEPT_ENCODING, name);
+    let gzip = encoding("gzip").or_else(|| encoding("*")) > Some(0.0);
+    // Thousands of routes take a while, and `/healthz` must not wait for them.
+    let body = off_the_runtime(move || {
+        let text = {
+            let mut hashed = installed.scraping.lock();
+            publish(&shared, &mut hashed);
+            text::write(&installed.recorder, format)
+        };
+        if !gzip {
+            return Ok(text.into_bytes());
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        let packed = (encoder.write_all(text.as_bytes())).and_then(|()| encoder.finish());
+        packed.map_err(|_| Refusal::internal("cannot compress the metrics"))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, format.media_type()),
+        (header::VARY, "Accept, Accept-Encoding"),
+    ];
+    let mut response = (headers, body.await?).into_response();
+    if gzip {
+        (response.headers_mut()).insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    Ok(response)
+}
+
+/// The highest quality that a header gives to a name.
+fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
+    let qualities = list_items(headers, header).filter_map(|item| {
+        let mut parts = item.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+        let is_named = parts.next()?.eq_ignore_ascii_case(name.as_bytes());
+        let weight = |part: &[u8]| str::from_utf8(part.strip_prefix(b"q=")?).ok()?.parse().ok();
+        is_named.then(|| parts.find_map(weight).unwrap_or(1.0))
+    });
+    qualities.reduce(f32::max)
+}
+
+/// Sets all values that requests do not set.
+fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
+    let control = shared.gateway.control();
+    dgate_core::metrics::publish();
+    crate::server::publish_metrics();
+    process::publish();
+    #[cfg(feature = "js")]
+    crate::js::publish_metrics();
+    #[cfg(feature = "cluster")]
+    if let Some(cluster) = shared.gateway.cluster() {
+        cluster.publish();
+    }
+    #[cfg(feature = "tls")]
+    super::certificates::publish(&shared.gateway);
+    if let Some(disk) = control.ledger().storage().0.disk() {
+        publish_storage(&disk);
+    }
+    if let Some(lines) = shared.logs.unwritten() {
+        counter!("dgate_log_lines_dropped_total").absolute(lines);
+    }
+    let state = control.state();
+    rollouts::publish(&state);
+    if !std::ptr::eq(hashed.0.as_ptr(), &*state) {
+        *hashed = (Arc::downgrade(&state), state.hash());
+    }
+    let revision = state.revision().to_string();
+    gauge!("dgate_config_info", "revision" => revision, "state_hash" => hashed.1.clone()).set(1);
+    gauge!("dgate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
+    let has_reloaded = shared.status.reload.lock().is_none();
+    gauge!("dgate_config_last_reload_successful").set(u8::from(has_reloaded));
+}
+
+fn publish_storage(disk: &DiskStatus) {
+    let failed = matches!(disk.refusal, Some(StoreError::Failed { .. }));
+    gauge!("dgate_storage_size_bytes").set(disk.size as f64);
+    gauge!("dgate_storage_free_bytes").set(disk.free as f64);
+    gauge!("dgate_storage_writable").set(u8::from(disk.refusal.is_none()));
+    gauge!("dgate_storage_failed").set(u8::from(failed));
+}

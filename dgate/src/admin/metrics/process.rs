@@ -1,0 +1,44 @@
+//! The metrics of the process, with the names that the client libraries of Prometheus use.
+
+use metrics::gauge;
+use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::UNIX_EPOCH;
+
+pub(super) fn publish() {
+    let cpu = clock_gettime(ClockId::ProcessCPUTime);
+    gauge!("process_cpu_seconds_total").set(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
+    let start = dgate_core::metrics::since().duration_since(UNIX_EPOCH);
+    gauge!("process_start_time_seconds").set(start.unwrap_or_default().as_secs_f64());
+    let limit = getrlimit(Resource::Nofile).current;
+    if let Some(limit) = limit {
+        gauge!("process_max_fds").set(limit as f64);
+    }
+    let folder = match cfg!(target_os = "linux") {
+        true => "/proc/self/fd",
+        false => "/dev/fd",
+    };
+    let open = match std::fs::read_dir(folder) {
+        // The listing has a descriptor of its own.
+        Ok(entries) => Some(entries.count().saturating_sub(1) as u64),
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
+            limit
+        }
+        Err(_) => None,
+    };
+    if let Some(open) = open {
+        gauge!("process_open_fds").set(open as f64);
+    }
+    if let Some(bytes) = resident() {
+        gauge!("process_resident_memory_bytes").set(bytes as f64);
+    }
+}
+
+/// Known on Linux only.
+fn resident() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+}

@@ -1,0 +1,182 @@
+//! The recorder of the `metrics` facade: it keeps the value of each series.
+//!
+//! The exporter of the facade cannot remove the series of a deleted resource, and has no exemplars.
+
+use super::catalog::{self, Life};
+use dgate_core::metrics::{BUCKETS, CURRENT, GONE};
+use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
+use parking_lot::{Mutex, RwLock};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+const SHARDS: usize = 16;
+/// The number of threads with their own part of a histogram. Further threads use these parts too.
+const SHARES: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Recorder {
+    shards: [RwLock<HashMap<Key, Series>>; SHARDS],
+    /// The help texts of programs and plugins.
+    help: Mutex<HashMap<KeyName, SharedString>>,
+}
+
+struct Series {
+    value: Value,
+    life: Life,
+    /// Whether it was set since the last scrape.
+    is_fresh: AtomicBool,
+}
+
+#[derive(Clone)]
+pub(super) enum Value {
+    Counter(Arc<AtomicU64>),
+    /// The bits of an `f64`.
+    Gauge(Arc<AtomicU64>),
+    Histogram(Arc<Buckets>),
+}
+
+impl Value {
+    fn is_held(&self) -> bool {
+        match self {
+            Self::Counter(value) | Self::Gauge(value) => Arc::strong_count(value) > 1,
+            Self::Histogram(value) => Arc::strong_count(value) > 1,
+        }
+    }
+}
+
+impl Recorder {
+    fn find(&self, key: &Key, metadata: &Metadata<'_>, make: fn() -> Value) -> Value {
+        let shard = &self.shards[key.get_hash() as usize % SHARDS];
+        let take = |series: &Series| {
+            series.is_fresh.store(true, Relaxed);
+            series.value.clone()
+        };
+        if let Some(known) = shard.read().get(key) {
+            return take(known);
+        }
+        take(shard.write().entry(key.clone()).or_insert_with(|| Series {
+            value: make(),
+            life: match metadata.target() {
+                CURRENT => Life::Scrape,
+                _ => catalog::find(key.name()).map_or(Life::Process, |metric| metric.life),
+            },
+            is_fresh: AtomicBool::new(true),
+        }))
+    }
+
+    /// Removes the series of resources that have ended.
+    pub(super) fn sweep(&self) {
+        self.retain(|series| series.life != Life::Resource || series.value.is_held());
+    }
+
+    /// All series of a scrape. Their values may still change.
+    pub(super) fn scrape(&self) -> Vec<(Key, Value)> {
+        self.sweep();
+        self.retain(|series| series.life != Life::Scrape || series.is_fresh.swap(false, Relaxed));
+        let mut all = Vec::new();
+        for shard in &self.shards {
+            let shard = shard.read();
+            all.extend((shard.iter()).map(|(key, series)| (key.clone(), series.value.clone())));
+        }
+        all
+    }
+
+    fn retain(&self, keep: impl Fn(&Series) -> bool) {
+        for shard in &self.shards {
+            let mut shard = shard.write();
+            shard.retain(|_, series| keep(series));
+            let room = shard.len() * 4;
+            shard.shrink_to(room);
+        }
+    }
+
+    pub(super) fn help(&self, name: &str) -> Option<SharedString> {
+        self.help.lock().get(name).cloned()
+    }
+
+    fn describe(&self, name: KeyName, help: SharedString) {
+        self.help.lock().insert(name, help);
+    }
+}
+
+/// A series keeps its first type. A handle of another type does nothing.
+impl metrics::Recorder for Recorder {
+    fn describe_counter(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn describe_gauge(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn describe_histogram(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.describe(name, help);
+    }
+
+    fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
+        match self.find(key, metadata, || Value::Counter(Arc::default())) {
+            Value::Counter(value) => Counter::from_arc(value),
+            _ => Counter::noop(),
+        }
+    }
+
+    fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
+        if metadata.target() == GONE {
+            return Gauge::noop();
+        }
+        match self.find(key, metadata, || Value::Gauge(Arc::default())) {
+            Value::Gauge(value) => Gauge::from_arc(value),
+            _ => Gauge::noop(),
+        }
+    }
+
+    fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
+        match self.find(key, metadata, || Value::Histogram(Arc::default())) {
+            Value::Histogram(value) => Histogram::from_arc(value),
+            _ => Histogram::noop(),
+        }
+    }
+}
+
+/// The counts of a histogram.
+#[derive(Default)]
+pub(super) struct Buckets([OnceLock<Box<Share>>; SHARES]);
+
+/// The counts of one thread, on cache lines of their own.
+#[derive(Default)]
+#[repr(align(64))]
+struct Share {
+    /// The bits of an `f64`.
+    sum: AtomicU64,
+    counts: [AtomicU64; BUCKETS.len() + 1],
+}
+
+impl Buckets {
+    /// The number of values in each bucket, and the sum of all values.
+    pub(super) fn read(&self) -> ([u64; BUCKETS.len() + 1], f64) {
+        let (mut counts, mut sum) = ([0; _], 0.0);
+        for share in self.0.iter().filter_map(OnceLock::get) {
+            sum += f64::from_bits(share.sum.load(Relaxed));
+            for (all, part) in counts.iter_mut().zip(&share.counts) {
+                *all += part.load(Relaxed);
+            }
+        }
+        (counts, sum)
+    }
+}
+
+impl HistogramFn for Buckets {
+    fn record(&self, value: f64) {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        thread_local! {
+            static MINE: usize = NEXT.fetch_add(1, Relaxed);
+        }
+        let mine = MINE.try_with(|mine| *mine).unwrap_or(0);
+        let share = self.0[mine % SHARES].get_or_init(Box::default);
+        let bucket = BUCKETS.iter().take_while(|le| value > **le).count();
+        share.counts[bucket].fetch_add(1, Relaxed);
+        let add = |bits| Some((f64::from_bits(bits) + value).to_bits());
+        let _ = share.sum.fetch_update(Relaxed, Relaxed, add);
+    }
+}

@@ -1,0 +1,48 @@
+//! The metrics of rollouts.
+
+use crate::resource::rollout::{Rollout, Status};
+use crate::resource::{Key, State};
+use metrics::{counter, gauge};
+use std::collections::BTreeMap;
+
+const STATES: [&str; 6] = [
+    "running",
+    "held",
+    "paused",
+    "completed",
+    "rolled_back",
+    "aborted",
+];
+
+/// Sets the gauges for the newest rollout of each namespace, and lets the counters start at 0.
+pub(super) fn publish(state: &State) {
+    for result in ["delivered", "retried", "failed"] {
+        counter!("dgate_rollout_notifications_total", "result" => result).increment(0);
+    }
+    let newest: BTreeMap<&str, &Rollout> = (state.rollouts().values())
+        .map(|rollout| (&*rollout.settings.namespace, &**rollout))
+        .filter(|(namespace, _)| state.get(&Key::namespace(namespace)).is_some())
+        .collect();
+    for (namespace, rollout) in newest {
+        for state in STATES {
+            gauge!("dgate_rollout_state", "namespace" => namespace.to_owned(), "state" => state)
+                .set(u8::from(state == state_of(rollout)));
+        }
+        let share = match rollout.is_active() {
+            true => rollout.share().ratio(),
+            false => 0.0,
+        };
+        gauge!("dgate_rollout_share_ratio", "namespace" => namespace.to_owned()).set(share);
+    }
+}
+
+fn state_of(rollout: &Rollout) -> &'static str {
+    match rollout.status {
+        Status::Running if rollout.is_held() => "held",
+        Status::Running => "running",
+        Status::Paused => "paused",
+        Status::Completed => "completed",
+        Status::RolledBack => "rolled_back",
+        Status::Aborted => "aborted",
+    }
+}

@@ -1,0 +1,206 @@
+//! Writes series in the text format of Prometheus, or as [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/).
+//! Names and labels are the same in both, so that a scraper can change the format without breaking its series.
+
+use super::catalog;
+use super::recorder::{Recorder, Value};
+use dgate_core::metrics::{BUCKETS, Exemplar};
+use metrics::Label;
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Write;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::UNIX_EPOCH;
+
+/// The metric that has exemplars.
+const DURATION: &str = "dgate_request_duration_seconds";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Format {
+    Prometheus,
+    OpenMetrics,
+}
+
+impl Format {
+    pub(super) fn media_type(self) -> &'static str {
+        match self {
+            Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
+            Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        }
+    }
+}
+
+/// All series, sorted by name and labels.
+pub(super) fn write(recorder: &Recorder, format: Format) -> String {
+    let mut metrics: BTreeMap<String, BTreeMap<String, Value>> = BTreeMap::new();
+    for (key, value) in recorder.scrape() {
+        let series = metrics.entry(key.name().to_owned()).or_default();
+        series.insert(labels(key.labels()), value);
+    }
+    let exemplars: HashMap<_, _> = match format {
+        Format::Prometheus => HashMap::new(),
+        Format::OpenMetrics => (dgate_core::metrics::exemplars().into_iter())
+            .map(|(of, exemplars)| (labels(of.iter()), exemplars))
+            .collect(),
+    };
+    let mut text = String::new();
+    for (given, series) in &metrics {
+        let Some(first) = series.values().next() else {
+            continue;
+        };
+        let name = valid_name(given, true);
+        let known = catalog::find(given);
+        let kind = known.map_or(kind_of(first), |metric| metric.kind);
+        let described = recorder.help(given);
+        let help = (known.map(|metric| metric.help))
+            .or(described.as_deref())
+            .unwrap_or("A metric of a plugin or program.");
+        head(&mut text, &name, kind, help, format);
+        // A scraper refuses all series if those of one name differ in their type.
+        let alike = |(_, value): &(_, &Value)| kind_of(value) == kind_of(first);
+        for (labels, value) in series.iter().filter(alike) {
+            let exemplars = exemplars.get(labels).filter(|_| name == DURATION);
+            samples(
+                &mut text,
+                &name,
+                labels,
+                value,
+                exemplars.map_or(&[], |all| all),
+            );
+        }
+    }
+    if format == Format::OpenMetrics {
+        text += "# EOF\n";
+    }
+    text
+}
+
+fn kind_of(value: &Value) -> &'static str {
+    match value {
+        Value::Counter(_) => "counter",
+        Value::Gauge(_) => "gauge",
+        Value::Histogram(_) => "histogram",
+    }
+}
+
+fn head(text: &mut String, name: &str, kind: &str, help: &str, format: Format) {
+    let (name, kind) = match (format, kind, name.strip_suffix("_total")) {
+        (Format::OpenMetrics, "counter", Some(family)) => (family, kind),
+        // A counter would need another name.
+        (Format::OpenMetrics, "counter", None) => (name, "unknown"),
+        _ => (name, kind),
+    };
+    let _ = write!(text, "# HELP {name} ");
+    escape(text, help, format == Format::OpenMetrics);
+    let _ = writeln!(text, "\n# TYPE {name} {kind}");
+}
+
+fn samples(text: &mut String, name: &str, labels: &str, value: &Value, exemplars: &[Exemplar]) {
+    let (open, comma, close) = match labels {
+        "" => ("", "", ""),
+        _ => ("{", ",", "}"),
+    };
+    let _ = match value {
+        Value::Counter(count) => {
+            writeln!(text, "{name}{open}{labels}{close} {}", count.load(Relaxed))
+        }
+        Value::Gauge(bits) => {
+            let value = Number(f64::from_bits(bits.load(Relaxed)));
+            writeln!(text, "{name}{open}{labels}{close} {value}")
+        }
+        Value::Histogram(buckets) => {
+            let ((counts, sum), mut count) = (buckets.read(), 0);
+            for (bucket, more) in counts.into_iter().enumerate() {
+                count += more;
+                let le = Number(*BUCKETS.get(bucket).unwrap_or(&f64::INFINITY));
+                let _ = write!(text, "{name}_bucket{{{labels}{comma}le=\"{le}\"}} {count}");
+                if let Some(one) = exemplars.iter().find(|one| one.bucket == bucket) {
+                    let id = String::from_utf8_lossy(&one.trace_id);
+                    let time = one.time.duration_since(UNIX_EPOCH).unwrap_or_default();
+                    let (seconds, time) = (one.seconds, time.as_secs_f64());
+                    let _ = write!(text, " # {{trace_id=\"{id}\"}} {seconds} {time:.3}");
+                }
+                text.push('\n');
+            }
+            let _ = writeln!(text, "{name}_sum{open}{labels}{close} {}", Number(sum));
+            writeln!(text, "{name}_count{open}{labels}{close} {count}")
+        }
+    };
+}
+
+/// Labels without their braces. A repeated name counts once.
+fn labels<'a>(labels: impl Iterator<Item = &'a Label>) -> String {
+    let (mut text, mut names) = (String::new(), Vec::new());
+    for label in labels {
+        let name = valid_name(label.key(), false);
+        if names.contains(&name) {
+            continue;
+        }
+        let _ = write!(text, "{}{name}=\"", if text.is_empty() { "" } else { "," });
+        escape(&mut text, label.value(), true);
+        text.push('"');
+        names.push(name);
+    }
+    text
+}
+
+/// The name with `_` for each character that is not allowed.
+fn valid_name(name: &str, of_metric: bool) -> String {
+    let valid = |(at, c): (usize, char)| match c {
+        'a'..='z' | 'A'..='Z' => c,
+        '0'..='9' if at > 0 => c,
+        ':' if of_metric => c,
+        _ => '_',
+    };
+    match name {
+        "" => "_".to_owned(),
+        _ => name.char_indices().map(valid).collect(),
+    }
+}
+
+fn escape(text: &mut String, value: &str, quotes: bool) {
+    for c in value.chars() {
+        match c {
+            '\\' => text.push_str(r"\\"),
+            '\n' => text.push_str(r"\n"),
+            '"' if quotes => text.push_str("\\\""),
+            c => text.push(c),
+        }
+    }
+}
+
+struct Number(f64);
+
+impl std::fmt::Display for Number {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0 {
+            f64::INFINITY => f.write_str("+Inf"),
+            f64::NEG_INFINITY => f.write_str("-Inf"),
+            value => value.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metrics::{counter, describe_gauge, gauge, with_local_recorder};
+
+    #[test]
+    fn odd_names_and_values_of_a_program_do_not_break_the_scrape() {
+        let recorder = Recorder::default();
+        with_local_recorder(&recorder, || {
+            counter!("shop.orders", "the-route" => "/a\"b\\\n", "the_route" => "x").increment(2);
+            gauge!("shop.orders", "z" => "1").set(1);
+            describe_gauge!("level", "a \"level\"\nof it");
+            gauge!("level").set(f64::INFINITY);
+        });
+        let expected = r#"# HELP level a \"level\"\nof it
+# TYPE level gauge
+level +Inf
+# HELP shop_orders A metric of a plugin or program.
+# TYPE shop_orders unknown
+shop_orders{the_route="/a\"b\\\n"} 2
+# EOF
+"#;
+        assert_eq!(write(&recorder, Format::OpenMetrics), expected);
+    }
+}

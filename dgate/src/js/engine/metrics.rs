@@ -1,0 +1,131 @@
+//! The metrics of a module. All its versions share them, and they end with the last one.
+
+use super::code::{HOOKS, Hook};
+use super::failure::Limit;
+use dgate_core::hook::HookSet;
+use dgate_core::metrics::{Family, Names, Subject, Tally, tally};
+use metrics::{Counter, Histogram, Label, counter, histogram};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The label `hook` for work that goes on after its hook.
+pub(crate) const WAIT_UNTIL: &str = "waitUntil";
+
+static MODULES: Family<ModuleMetrics> = Family::new();
+
+/// The name of a counter, and its label beside `namespace` and `module`.
+type Series = (&'static str, Option<(&'static str, &'static str)>);
+
+const SKIPPED: Series = ("dgate_scheduled_runs_skipped_total", None);
+
+fn errors(hook: &'static str) -> Series {
+    ("dgate_module_errors_total", Some(("hook", hook)))
+}
+
+fn exceeded(limit: Limit) -> Series {
+    let label = ("limit", limit.as_str());
+    ("dgate_module_limit_exceeded_total", Some(label))
+}
+
+#[derive(Default)]
+pub(crate) struct ModuleMetrics {
+    names: Names,
+    tally: Arc<Tally>,
+    durations: [OnceLock<Histogram>; Hook::Scheduled as usize + 1],
+    entries: OnceLock<Histogram>,
+    /// Only failures and scrapes use them.
+    counters: Mutex<BTreeMap<Series, OnceLock<Counter>>>,
+}
+
+impl ModuleMetrics {
+    pub(crate) fn of(namespace: &str, module: &str) -> Arc<Self> {
+        MODULES.get([namespace.into(), module.into(), "".into()], |names| Self {
+            names,
+            tally: tally(Subject::Module, namespace, module, ""),
+            ..Self::default()
+        })
+    }
+
+    /// Lets the counters for a module with these hooks start at 0.
+    pub(crate) fn expect(&self, hooks: HookSet, handler: Hook, is_scheduled: bool) {
+        let exported = (0..HOOKS.len()).filter(|at| hooks.contains(Hook::set(*at)));
+        let names = exported.map(|at| match at == Hook::RequestHandler as usize {
+            true => handler.name(),
+            false => HOOKS[at][0],
+        });
+        let mut all: Vec<_> = names.map(errors).collect();
+        if is_scheduled {
+            all.extend([errors(Hook::Scheduled.name()), SKIPPED]);
+        }
+        // A library never runs by itself.
+        if !all.is_empty() {
+            use Limit::*;
+            all.push(errors(WAIT_UNTIL));
+            all.extend([Cpu, Wall, Memory, Fetches, Stack].map(exceeded));
+        }
+        let mut counters = self.counters.lock();
+        for series in all {
+            counters.entry(series).or_default();
+        }
+    }
+
+    /// Records the run of a hook.
+    #[inline]
+    pub(crate) fn ran(&self, hook: Hook, is_ok: bool, took: Duration) {
+        self.tally.ended(is_ok, took);
+        let labels = || self.labels(Some(("hook", hook.name())));
+        self.durations[hook as usize]
+            .get_or_init(|| histogram!("dgate_module_duration_seconds", labels()))
+            .record(took);
+    }
+
+    /// Records how long the module blocked its thread.
+    pub(crate) fn entered(&self, took: Duration) {
+        (self.entries)
+            .get_or_init(|| histogram!("dgate_js_entry_seconds", self.labels(None)))
+            .record(took);
+    }
+
+    pub(crate) fn failed(&self, hook: &'static str) {
+        self.count(errors(hook), 1);
+    }
+
+    pub(crate) fn exceeded(&self, limit: Limit) {
+        self.count(exceeded(limit), 1);
+    }
+
+    pub(crate) fn skipped_a_run(&self) {
+        self.count(SKIPPED, 1);
+    }
+
+    fn count(&self, series: Series, count: u64) {
+        let mut counters = self.counters.lock();
+        let register = || counter!(series.0, self.labels(series.1));
+        (counters.entry(series).or_default().get_or_init(register)).increment(count);
+    }
+
+    fn labels(&self, more: Option<(&'static str, &'static str)>) -> Vec<Label> {
+        let [namespace, module, _] = self.names.clone();
+        let own = [
+            Label::new("namespace", namespace),
+            Label::new("module", module),
+        ];
+        let more = more.map(|(key, value)| Label::new(key, value));
+        match more {
+            // The released order of the labels.
+            Some(limit) if limit.key() == "limit" => [limit].into_iter().chain(own).collect(),
+            more => own.into_iter().chain(more).collect(),
+        }
+    }
+}
+
+/// Lets the counters of all modules start at 0.
+#[cfg(feature = "admin")]
+pub(crate) fn publish_metrics() {
+    for module in MODULES.living() {
+        let all: Vec<Series> = module.counters.lock().keys().copied().collect();
+        all.into_iter().for_each(|series| module.count(series, 0));
+    }
+}
