@@ -15,13 +15,16 @@ mod serve;
 mod storage;
 mod words;
 
-use crate::config::ConfigError;
+use crate::config::{ConfigError, Environment, LogFormat, Preview};
 use crate::gateway::StartError;
-use crate::start::{Builder, in_thread};
-use clap::{CommandFactory, Parser, Subcommand, ValueHint};
+use crate::start::{Builder, in_thread, logging};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use serde_json::json;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// Exit code of an invalid configuration (`EX_CONFIG` of sysexits.h).
 pub const INVALID: u8 = 78;
@@ -81,6 +84,8 @@ enum Command {
         command: storage::Storage,
     },
     /// Check that a running gateway is ready; exit code 0 or 1
+    ///
+    /// Without --admin, it asks at admin.status_listen or admin.listen of the configuration that `dgate serve` would use.
     Healthcheck(healthcheck::Healthcheck),
     /// Print the completion script of a shell
     ///
@@ -151,7 +156,9 @@ pub fn run() -> ExitCode {
 }
 
 fn run_with(program: Builder) -> ExitCode {
-    match Cli::parse().command {
+    let arguments = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.exit());
+    match cli.command {
         Command::Serve(Serve {
             file,
             demo,
@@ -162,11 +169,17 @@ fn run_with(program: Builder) -> ExitCode {
                 Some(upstream) => program.site(domain, upstream),
                 None => program,
             };
+            let settings = Preview::new(file.config.as_deref(), Environment::of_process());
+            let format = settings.log_format();
+            for warning in settings.misspelt_variables() {
+                warn(format, &warning);
+            }
+            drop(settings);
             let served = tokio::runtime::Builder::new_current_thread()
                 .build()
                 .map_err(StartError::io("start the runtime"))
                 .and_then(|runtime| runtime.block_on(serve::serve(program, file.config, demo)));
-            served.map_or_else(|error| refused(&error), |()| ExitCode::SUCCESS)
+            served.map_or_else(|error| refused_in(format, &error), |()| ExitCode::SUCCESS)
         }
         Command::Reload(reload) => reload.run(),
         Command::Check(check) => check.run(&program),
@@ -177,7 +190,9 @@ fn run_with(program: Builder) -> ExitCode {
         Command::Client(command) => command.run(),
         #[cfg(feature = "sled")]
         Command::Storage { command } => command.run(),
-        Command::Healthcheck(healthcheck) => healthcheck.run(),
+        Command::Healthcheck(healthcheck) => {
+            healthcheck.run(arguments.subcommand_matches("healthcheck"))
+        }
         Command::Completions { shell } => {
             // Written to a buffer first, because `generate` panics if it cannot write.
             let mut script = Vec::new();
@@ -196,9 +211,13 @@ fn run_with(program: Builder) -> ExitCode {
 
 /// Reports why the gateway does not start. Returns exit code 78 for an invalid configuration, and 1 for other errors.
 fn refused(error: &StartError) -> ExitCode {
+    refused_in(LogFormat::Text, error)
+}
+
+/// Like [`refused`], for a gateway whose log has this format.
+fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
     match error {
         StartError::Config(config) => {
-            eprintln!("{config}");
             let hint = match config {
                 ConfigError::Read { .. } => {
                     "--config or DGATE_CONFIG selects the file; without them, the defaults apply"
@@ -211,10 +230,13 @@ fn refused(error: &StartError) -> ExitCode {
                 _ => unbundled(error)
                     .unwrap_or("`dgate check FILE` checks it without starting anything"),
             };
-            complain(
-                "the configuration is invalid, nothing was started",
-                Some(hint),
-            );
+            let what = "the configuration is invalid, nothing was started";
+            if is_structured(format) {
+                logging::fatal(format, &format!("{what}: {config}"), Some(hint));
+            } else {
+                eprintln!("{config}");
+                complain(what, Some(hint));
+            }
             ExitCode::from(INVALID)
         }
         other => {
@@ -231,10 +253,35 @@ fn refused(error: &StartError) -> ExitCode {
                 }
                 _ => None,
             };
-            complain(&other.to_string(), hint);
+            match is_structured(format) {
+                true => logging::fatal(format, &other.to_string(), hint),
+                false => complain(&other.to_string(), hint),
+            }
             ExitCode::FAILURE
         }
     }
+}
+
+fn is_structured(format: LogFormat) -> bool {
+    matches!(format, LogFormat::Json | LogFormat::Ecs)
+}
+
+/// Writes a warning in the format of the log, before the log has started. It may explain why the start fails.
+fn warn(format: LogFormat, message: &str) {
+    let now = OffsetDateTime::now_utc()
+        .format(&Rfc3339)
+        .unwrap_or_default();
+    let record = match format {
+        LogFormat::Json => {
+            json!({"timestamp": now, "level": "WARN", "severity": "WARNING", "message": message, "target": "dgate"})
+        }
+        LogFormat::Ecs => json!({
+            "@timestamp": now, "log": {"level": "warn", "logger": "dgate"}, "message": message,
+            "ecs": {"version": "8.11.0"}, "severity": "WARNING",
+        }),
+        _ => return eprintln!("{now}  WARN dgate: {message}"),
+    };
+    eprintln!("{record}");
 }
 
 /// The hint for a `source_file` with an import that only a bundle can provide.

@@ -112,9 +112,10 @@ impl RotateKey {
             Ok(found) => found,
             Err(code) => return code,
         };
-        if std::env::var("DGATE_SECRET_KEY").is_ok_and(|text| !text.trim().is_empty()) {
+        let is_set = |name| std::env::var(name).is_ok_and(|text| !text.trim().is_empty());
+        if is_set("DGATE_SECRET_KEY") || is_set("DGATE_SECRET_KEY_FILE") {
             return failed(
-                "the key is in DGATE_SECRET_KEY, which this command cannot change",
+                "the key is in DGATE_SECRET_KEY or DGATE_SECRET_KEY_FILE, which this command cannot change",
                 "put a new one (`openssl rand -base64 32`) and a space before it, start the gateway again, and take \
                  the old one out once its log says `sealed with the new key`",
             );
@@ -158,6 +159,10 @@ fn finish(mut storage: StorageConfig, base: &Path, path: &Path) -> ExitCode {
     // Loading the state encrypts it with the new key, and fails if a value cannot be decrypted. In that case, no key is
     // removed.
     let closed = open_storage(Some(&storage), base).and_then(|ledger| {
+        if ledger.needs_old_keys() {
+            let why = "the disk is full or read-only, so values still need the old key";
+            return Err(StartError::Storage(why.to_owned()));
+        }
         ledger
             .close()
             .map_err(|e| StartError::Storage(e.to_string()))

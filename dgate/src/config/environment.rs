@@ -1,24 +1,19 @@
-//! The environment of the process, read once: values for `${VAR}`, and variables that override configuration fields.
+//! The environment of the process, read once: values for `${VAR}`, and values from the files in `DGATE_…_FILE`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 #[cfg(feature = "cli")]
 use serde_json::Value as Json;
 
 use crate::input::diagnostic::{Diagnostic, join, steps};
-use crate::input::{Node, Value};
+use crate::input::{Node, Value, text};
 
-/// The top-level fields that variables may override. Other variables with the prefix are ignored, because they may
-/// belong to other programs, or have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
-const OVERRIDABLE: [&str; 7] = [
-    "node",
-    "log",
-    "storage",
-    "proxy",
-    "admin",
-    "cluster",
-    "resources",
-];
+/// The start of DGate's variables.
+pub(super) const PREFIX: &str = "DGATE_";
+
+/// The end of a variable that names the file with the value of another one.
+pub(super) const FILE_SUFFIX: &str = "_FILE";
 
 /// Environment variables by name.
 #[derive(Clone, Debug, Default)]
@@ -49,23 +44,73 @@ impl Environment {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// The variables that override fields, with the path of each field. `DGATE_PROXY__LISTEN` sets
-    /// `proxy.listen`. Variables for parents come before those for their fields. Empty variables count as not set.
-    pub(super) fn overrides(&self) -> impl Iterator<Item = (&str, Vec<String>, &str)> {
-        self.variables.iter().filter_map(|(name, value)| {
-            let path: Vec<String> = name
-                .strip_prefix("DGATE_")?
-                .split("__")
-                .map(str::to_lowercase)
-                .collect();
-            let known = OVERRIDABLE.contains(&path[0].as_str())
-                && !value.is_empty()
-                && path.iter().all(|step| !step.is_empty());
-            known.then_some((name.as_str(), path, value.as_str()))
-        })
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        let variables = self.variables.iter();
+        variables.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Replaces `${VAR}` and `${VAR:-default}` in all strings of a tree. `$${` is an escaped `${`.
+    /// The value of `DGATE_NAME`, or the text of the file in `DGATE_NAME_FILE` without line breaks at its end.
+    ///
+    /// # Errors
+    /// Both are set, or the file is unreadable or empty. The message has no value, because a secret may be in the place
+    /// of the path.
+    pub(crate) fn value(&self, name: &str) -> Result<Option<String>, String> {
+        let Some(path) = self.file_of(name) else {
+            return Ok(self.get(name).map(str::to_owned));
+        };
+        if self.get(name).is_some_and(|value| !value.is_empty()) {
+            return Err(format!(
+                "`{name}` and `{name}{FILE_SUFFIX}` are both set: unset one of them"
+            ));
+        }
+        let text = text::read(Path::new(path))
+            .map_err(|error| format!("cannot read the file in `{name}{FILE_SUFFIX}`: {error}"))?;
+        match text.trim_end_matches(['\r', '\n']) {
+            // A secret that is missing must not turn its setting off.
+            "" => Err(format!("the file in `{name}{FILE_SUFFIX}` is empty")),
+            text => Ok(Some(text.to_owned())),
+        }
+    }
+
+    fn file_of(&self, name: &str) -> Option<&str> {
+        let path = self.get(&format!("{name}{FILE_SUFFIX}"));
+        path.filter(|path| !path.is_empty() && name.starts_with(PREFIX))
+    }
+
+    /// The variables without those that name a pipe, which can be read only once.
+    #[cfg(feature = "cli")]
+    pub(super) fn without_pipes(&self) -> Self {
+        let is_pipe = |path| Path::new(path).metadata().is_ok_and(|file| !file.is_file());
+        let is_kept = |&(name, value): &(&str, _)| !(name.ends_with(FILE_SUFFIX) && is_pipe(value));
+        self.iter().filter(is_kept).collect()
+    }
+
+    /// Adds the pointers of the strings into which [`Self::substitute`] will put the text of a file.
+    pub(super) fn find_file_uses(&self, node: &Node, pointer: &str, found: &mut BTreeSet<String>) {
+        match &node.value {
+            Value::String(text) => {
+                let uses = text.split("${").skip(1);
+                let mut names = uses.filter_map(|rest| rest.split([':', '}']).next());
+                if names.any(|name| self.file_of(name).is_some()) {
+                    found.insert(pointer.to_owned());
+                }
+            }
+            Value::List(items) => {
+                for (i, item) in items.iter().enumerate() {
+                    self.find_file_uses(item, &join(pointer, &i.to_string()), found);
+                }
+            }
+            Value::Map(entries) => {
+                for (key, value) in entries {
+                    self.find_file_uses(value, &join(pointer, &key.text), found);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Replaces `${VAR}` and `${VAR:-default}` in all strings of a tree. `$${` is an escaped `${`. The value of
+    /// `${DGATE_NAME}` can also be in the file that `DGATE_NAME_FILE` names.
     ///
     /// The default is used if the variable is not set or empty. Braces with an invalid variable name stay unchanged,
     /// and so does the source of modules, where `${…}` is JavaScript.
@@ -124,7 +169,8 @@ impl Environment {
                 rest = &rest[1..];
                 continue;
             };
-            let value = match (self.get(name), default) {
+            let value = self.value(name)?;
+            let value = match (value.as_deref(), default) {
                 (Some(""), Some(default)) | (None, Some(default)) => default,
                 (Some(value), _) => value,
                 (None, None) => {
@@ -171,6 +217,21 @@ fn escape_at(json: &mut Json, pointer: &str) {
         }
         _ => {}
     }
+}
+
+/// Whether Kubernetes has set a variable for a Service. A Service `dgate-admin` gives `DGATE_ADMIN_PORT`,
+/// `DGATE_ADMIN_SERVICE_HOST`, `DGATE_ADMIN_PORT_80_TCP_ADDR` and others.
+pub(super) fn is_service_link(name: &str, value: &str) -> bool {
+    let is_protocol = |word: &str| ["TCP", "UDP", "SCTP"].contains(&&*word.to_uppercase());
+    let words: Vec<&str> = name.split('_').collect();
+    let is_of_port = |three: &[&str]| {
+        three[0] == "PORT" && three[1].parse::<u16>().is_ok() && is_protocol(three[2])
+    };
+    let scheme = value.split_once("://").map(|(scheme, _)| scheme);
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.ends_with("_PORT") && scheme.is_some_and(is_protocol)
+        || words.windows(3).any(is_of_port)
 }
 
 fn is_name(name: &str) -> bool {
@@ -255,25 +316,5 @@ mod tests {
         }
         let mut node = Node::from_json(&json!({ "modules": [{ "name": "${name}" }] }));
         assert_eq!(Environment::default().substitute(&mut node).len(), 1);
-    }
-
-    #[test]
-    fn only_known_fields_can_be_overridden() {
-        let env: Environment = [
-            ("DGATE_PROXY__LISTEN", "a"),
-            ("DGATE_PROXY", "{}"),
-            ("DGATE_ADMIN_API", "x"),
-            ("DGATE_CONFIG", "x"),
-            ("DGATE_BIN", "x"),
-            ("DGATE_NONSENSE__X", "x"),
-            ("DGATE_PROXY__", "x"),
-            ("DGATE_LOG__LEVEL", ""),
-            ("PROXY__LISTEN", "x"),
-            ("DGATE_PROXY__LIMITS__MAX_URI", "64"),
-        ]
-        .into_iter()
-        .collect();
-        let found: Vec<_> = env.overrides().map(|(_, path, _)| path.join(".")).collect();
-        assert_eq!(found, ["proxy", "proxy.limits.max_uri", "proxy.listen"]);
     }
 }

@@ -34,7 +34,13 @@ mod files;
 pub(crate) mod fuzz;
 mod load;
 mod log;
+#[cfg(feature = "cli")]
+mod misspelt;
+mod overrides;
+#[cfg(feature = "cli")]
+mod preview;
 mod proxy;
+mod redact;
 #[cfg(feature = "admin")]
 mod write_yaml;
 
@@ -68,6 +74,8 @@ pub use load::{
 #[cfg(feature = "cli")]
 pub(crate) use load::{bytes_of, tree_of};
 pub use log::{LogConfig, LogFormat, LogLevel};
+#[cfg(feature = "cli")]
+pub(crate) use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyTlsConfig};
 #[cfg(feature = "admin")]
 pub use write_yaml::to_yaml;
@@ -92,7 +100,7 @@ pub struct Config {
     /// When the gateway reads this file again.
     #[serde(default)]
     pub reload: Reload,
-    /// Storage on disk. Without it, all state is in memory.
+    /// Storage on disk. Without it, or with `DGATE_STORAGE=none`, all state is in memory.
     #[serde(default)]
     pub storage: Option<StorageConfig>,
     /// The cluster that this node belongs to.

@@ -94,7 +94,19 @@ pub(crate) fn take_declared(
         prefix: "/resources",
     };
     let declared = declared.unwrap_or(&empty);
-    done(control.apply_file(declared.bundle, globals), declared)
+    let is_start = globals.is_none() && control.ledger().log().is_none();
+    match control.apply_file(declared.bundle, globals) {
+        // The stored resources serve traffic better than no gateway.
+        Err(Rejection::Storage(error))
+            if is_start && error.is_refusal() && control.ledger().storage().0.disk().is_some() =>
+        {
+            let what = "the resources of the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";
+            tracing::error!(%error, "{what}");
+            control.set_conflict(format!("{what}: {error}"));
+            Ok(())
+        }
+        result => done(result, declared),
+    }
 }
 
 /// Applies a bundle as one changeset. Other resources in its namespaces are deleted.

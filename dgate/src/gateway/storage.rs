@@ -17,17 +17,23 @@ pub(crate) fn open(config: Option<&StorageConfig>, base: &Path) -> Result<Arc<Le
 
 #[cfg(feature = "sled")]
 fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
+    use crate::config::Environment;
     use crate::control::Codec;
     use crate::store::seal::KEY_FILE;
-    use crate::store::{Sealer, SledStore, StoreError};
+    use crate::store::{Sealer, StoreError, open_or_defer};
 
     let path = base.join(&config.path);
     let failed = |error: String| StartError::Storage(error);
     let unread = |error: StoreError| failed(error.to_string());
-    let store = SledStore::open(&path, config.lock_timeout.get());
-    let store = Arc::new(store.map_err(|e| failed(e.to_string()))?);
+    let variable = Environment::of_process().value("DGATE_SECRET_KEY");
+    let variable = variable.map_err(failed)?;
+    let store = open_or_defer(&path, config.lock_timeout.get()).map_err(|error| {
+        failed(match error.is_refusal() && !path.join("state").exists() {
+            true => format!("{error}; with DGATE_STORAGE=none, the state is only in memory"),
+            false => error.to_string(),
+        })
+    })?;
     let key_file = config.secret_key_file.as_ref().map(|file| base.join(file));
-    let variable = std::env::var("DGATE_SECRET_KEY").ok();
     let variable = variable.filter(|text| !text.trim().is_empty());
     let file = key_file.clone().unwrap_or_else(|| path.join(KEY_FILE));
     // A new key could not decrypt the stored values, and would take the place of the lost one.
@@ -47,6 +53,8 @@ fn on_disk(config: &StorageConfig, base: &Path) -> Result<Ledger, StartError> {
     let ledger = Ledger::open(store, Codec::sealed(sealer), config.history)
         .map_err(|e| failed(format!("storage {}: {e}", path.display())))?;
     tracing::info!(path = %path.display(), revision = ledger.published().revision(), "storage opened");
+    // The check logs a disk that refuses writes.
+    ledger.storage().0.disk();
     Ok(ledger)
 }
 

@@ -76,6 +76,7 @@ pub struct Ledger {
     /// Number of stored revisions.
     history: u64,
     revision_at_start: u64,
+    needs_old_keys: bool,
     inner: Mutex<Inner>,
     removal: Removal,
     watchers: plugin_records::Watchers,
@@ -183,13 +184,14 @@ impl Ledger {
         }
         let viewable = Arc::new(Viewable::new(store));
         let store: Arc<dyn Store> = viewable.clone();
-        let ledger = Self {
+        let mut ledger = Self {
             removal: Removal::load(viewable.clone())?,
             store,
             viewable,
             codec,
             history: history.max(1),
             revision_at_start: meta.revision,
+            needs_old_keys: false,
             inner: Mutex::new(Inner {
                 meta,
                 file: Arc::default(),
@@ -201,7 +203,13 @@ impl Ledger {
             published: ArcSwap::default(),
         };
         ledger.migrate()?;
-        ledger.reseal()?;
+        match ledger.reseal() {
+            Err(LedgerError::Store(error)) if error.is_refusal() => {
+                tracing::warn!(%error, "not sealed with the new key: keep the old key, and restart when the disk is writable");
+                ledger.needs_old_keys = true;
+            }
+            other => other?,
+        }
         ledger.load_file()?;
         let state = Arc::new(ledger.load()?);
         ledger.published.store(state.clone());
@@ -307,6 +315,15 @@ impl Ledger {
             }
             Ok(())
         })
+    }
+
+    /// Whether values are still sealed with an older key, because the disk refused the new ones.
+    #[cfg_attr(
+        not(all(feature = "cli", feature = "sled")),
+        allow(dead_code, reason = "only a command asks")
+    )]
+    pub(crate) fn needs_old_keys(&self) -> bool {
+        self.needs_old_keys
     }
 
     /// The revision that the store had when it was opened.

@@ -28,6 +28,8 @@ pub use memory::MemoryStore;
 pub use seal::{SealError, Sealer};
 #[cfg(feature = "sled")]
 pub use sled::SledStore;
+#[cfg(feature = "sled")]
+pub(crate) use sled::open_or_defer;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -271,6 +273,13 @@ pub enum StoreError {
     /// The storage was closed.
     #[error("the storage has been closed")]
     Closed,
+}
+
+impl StoreError {
+    /// Whether a full or read-only disk has refused a write. Nothing has changed then.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Full { .. } | Self::ReadOnly { .. })
+    }
 }
 
 fn what_next(path: &Path, moved_to: Option<&Path>) -> String {

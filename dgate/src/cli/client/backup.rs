@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::failure::Failure;
-use super::http::Api;
+use super::http::{Api, option_or_variable};
 use super::output::{print, while_waiting};
 use crate::admin::endpoints::BACKUP;
 use crate::admin::messages::{self, BackupQuery};
@@ -76,9 +76,9 @@ impl Passphrase {
                 let text = text.map_err(failed)?;
                 Zeroizing::new(text.lines().next().unwrap_or_default().to_owned())
             }
-            None => match std::env::var(VARIABLE) {
-                Ok(text) if !text.is_empty() => Zeroizing::new(text),
-                _ => return Ok(None),
+            None => match option_or_variable(None, VARIABLE)? {
+                Some(text) => Zeroizing::new(text),
+                None => return Ok(None),
             },
         };
         match text.is_empty() {

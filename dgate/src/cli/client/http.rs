@@ -15,7 +15,7 @@ use super::line::RequestLine;
 use crate::admin::API;
 use crate::admin::endpoints::EXPORT;
 use crate::cli::words::Words;
-use crate::config::Diagnostic;
+use crate::config::{Diagnostic, Environment};
 use dgate_core::{Target, pem};
 
 /// Connect timeout. Wrong addresses often do not respond at all.
@@ -99,7 +99,36 @@ impl Connection {
 
     /// Like [`Self::open`], with a time limit until a response starts.
     pub(in crate::cli) fn open_within(&self, limit: Duration) -> Result<Api, Failure> {
-        let base = base(&self.admin)?;
+        self.client(&self.admin, limit, true, self.credentials()?)
+    }
+
+    /// A client for `/readyz`, which needs no credentials. `own` replaces `--admin` with the address of a gateway on
+    /// this machine. Its certificate is for other names, so it is checked only with `--ca-cert`.
+    pub(in crate::cli) fn open_probe(
+        &self,
+        own: Option<&str>,
+        limit: Duration,
+    ) -> Result<Api, Failure> {
+        match own {
+            Some(own) => self.client(own, limit, self.ca_cert.is_some(), HeaderMap::new()),
+            // A proxy in front of the gateway may ask for them.
+            None => self.client(
+                &self.admin,
+                limit,
+                true,
+                self.credentials().unwrap_or_default(),
+            ),
+        }
+    }
+
+    fn client(
+        &self,
+        url: &str,
+        limit: Duration,
+        verifies: bool,
+        headers: HeaderMap,
+    ) -> Result<Api, Failure> {
+        let base = base(url)?;
         let mut config = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
@@ -113,6 +142,7 @@ impl Connection {
             let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
             let tls = TlsConfig::builder()
                 .root_certs(roots)
+                .disable_verification(!verifies)
                 .unversioned_rustls_crypto_provider(provider);
             config = config.tls_config(tls.build());
         }
@@ -120,7 +150,7 @@ impl Connection {
             agent: config.build().new_agent(),
             limit,
             base,
-            headers: self.credentials()?,
+            headers,
         })
     }
 
@@ -137,13 +167,12 @@ impl Connection {
             headers.insert(name, value);
             Ok(())
         };
-        let given = |value: &Option<String>| value.clone().filter(|v| !v.is_empty());
-        if let Some(key) = given(&self.key) {
+        if let Some(key) = option_or_variable(self.key.as_deref(), "DGATE_ADMIN_KEY")? {
             add(HeaderName::from_static("x-dgate-key"), "--key", key.clone())?;
             // Servers that expect a token read it from this header.
             add(header::AUTHORIZATION, "--key", format!("Bearer {key}"))?;
         }
-        if let Some(auth) = given(&self.auth) {
+        if let Some(auth) = option_or_variable(self.auth.as_deref(), "DGATE_ADMIN_AUTH")? {
             if !auth.contains(':') {
                 let hint = "use --key (DGATE_ADMIN_KEY) for a key";
                 return Err(Failure::usage("--auth", "expected USER:PASSWORD", hint));
@@ -153,6 +182,24 @@ impl Connection {
         }
         Ok(headers)
     }
+}
+
+/// The value of an option, or else that of its variable or of the file in `<variable>_FILE`. Empty counts as not set.
+pub(in crate::cli::client) fn option_or_variable(
+    option: Option<&str>,
+    variable: &str,
+) -> Result<Option<String>, Failure> {
+    let env = Environment::of_process();
+    // clap may have taken the option from the variable.
+    let value = match option.filter(|_| option != env.get(variable)) {
+        Some(option) => Some(option.to_owned()),
+        None => env.value(variable).map_err(|cause| {
+            let hint =
+                format!("set {variable} to the value, or {variable}_FILE to a file that has it");
+            Failure::usage("environment", cause, &hint)
+        })?,
+    };
+    Ok(value.filter(|value| !value.is_empty()))
 }
 
 /// The base URL, to which paths are appended.

@@ -12,6 +12,7 @@
 //! }
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,9 +22,11 @@ use serde_json::Value as Json;
 use super::Config;
 use super::environment::Environment;
 use super::files::{self, Files};
-use crate::input::diagnostic::{Diagnostic, MAX_REPORTED, Span, join, more};
+use super::overrides;
+use super::redact::redact;
+use crate::input::diagnostic::{Diagnostic, MAX_REPORTED, Span, more};
 use crate::input::text;
-use crate::input::validate::{below, fits, nearest, schema_of};
+use crate::input::validate::nearest;
 use crate::input::{Format, Node, Value, parse};
 
 /// The file names in the working directory, in the order of the search.
@@ -144,7 +147,7 @@ impl ConfigError {
         let detail = error.to_string();
         let of_key = detail.starts_with(&*key.to_string_lossy());
         let field = if of_key { "key_file" } else { "cert_file" };
-        Self::at(file, &join(tls, field), detail)
+        Self::at(file, &format!("{tls}/{field}"), detail)
     }
 
     /// Errors in a file and the files that it refers to.
@@ -174,6 +177,10 @@ impl fmt::Display for Report<'_> {
             let diagnostic = problem.diagnostic.short();
             let file = problem.file.as_deref().or(self.file);
             match (&problem.variable, file) {
+                // A bundle is too large to search it for the error.
+                (Some(name), _) if diagnostic.pointer.starts_with("/resources/") => {
+                    write!(f, "environment {name}: {diagnostic}")?;
+                }
                 (Some(name), _) => write!(f, "environment {name}: {}", diagnostic.detail)?,
                 (None, Some(file)) => {
                     f.write_str(&diagnostic.render(&file.display().to_string()))?;
@@ -353,6 +360,8 @@ fn finish(
     env: &Environment,
     overridable: bool,
 ) -> Result<Loaded, ConfigError> {
+    let mut hidden = BTreeSet::new();
+    env.find_file_uses(&tree, "", &mut hidden);
     let mut unset = env.substitute(&mut tree);
     if tree.value == Value::Null {
         tree.value = Value::Map(Vec::new());
@@ -361,11 +370,17 @@ fn finish(
         // `proxy:` followed only by comments has the same meaning as no `proxy`.
         sections.retain(|(_, section)| section.value != Value::Null);
     }
-    let overrides = if overridable && matches!(tree.value, Value::Map(_)) {
-        apply_overrides(&mut tree, env)
-    } else {
-        Vec::new()
-    };
+    let mut all = Vec::new();
+    if overridable && matches!(tree.value, Value::Map(_)) {
+        all = overrides::overrides(env);
+    }
+    let (applied, unusable) = overrides::apply(&mut tree, all, env);
+    let of_files = applied.iter().filter(|one| one.in_file);
+    hidden.extend(of_files.map(|one| one.pointer()));
+    let named = applied
+        .iter()
+        .map(|one| (one.pointer(), one.name.to_owned()));
+    let overrides: Vec<_> = named.collect();
 
     let (mut files, mut unread) = (Files::new(), Vec::new());
     if let Value::Map(sections) = &mut tree.value
@@ -379,6 +394,7 @@ fn finish(
     // are consequences of the unset variable.
     let is_replaced = |at: &str| overrides.iter().any(|(above, _)| is_below(at, above));
     unset.retain(|error| !is_replaced(&error.pointer));
+    add_new(&mut unset, unusable);
     let unread = unread.into_iter().map(|d| d.below("/resources"));
     add_new(&mut unset, unread.collect());
     let resources = tree.get("resources").filter(|n| n.value != Value::Null);
@@ -404,6 +420,7 @@ fn finish(
                 errors.extend(below.map(|d| d.below("/resources")));
             }
             errors.retain(|error| !unset.iter().any(|unset| unset.pointer == error.pointer));
+            redact(&mut errors, &tree, &hidden);
             errors.extend(unset);
             errors.sort_by_key(|error| error.span);
             let problem = |diagnostic| Problem {
@@ -446,38 +463,6 @@ fn variable_of<'a>(problem: &Diagnostic, overrides: &'a [(String, String)]) -> O
             .find(|(pointer, _)| problem.span.is_none() && beside(pointer))
     };
     set.or_else(made).map(|(_, name)| name.as_str())
-}
-
-/// Applies the overrides. Returns the pointer and the variable name of each.
-fn apply_overrides(tree: &mut Node, env: &Environment) -> Vec<(String, String)> {
-    let schema = schema_of::<Config>();
-    let mut applied = Vec::new();
-    for (name, path, text) in env.overrides() {
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
-        tree.set(&path, interpret(text, &path, &schema));
-        applied.push((
-            path.iter().fold(String::new(), |p, step| join(&p, step)),
-            name.to_owned(),
-        ));
-    }
-    applied
-}
-
-/// Interprets the text of a variable for the field at `path`: as JSON, as a string, or as a list of strings with
-/// commas. The first valid interpretation is used.
-fn interpret(text: &str, path: &[&str], schema: &Json) -> Node {
-    let json = serde_json::from_str::<Json>(text)
-        .ok()
-        .map(|json| Node::from_json(&json));
-    let string = |text: &str| Node::new(Value::String(text.to_owned()));
-    let items = text.split(',').map(str::trim);
-    let items = items.filter(|item| !item.is_empty()).map(string);
-    let list = Node::new(Value::List(items.collect()));
-    // Broken JSON is not a list of the names of plugins, whose errors would quote its secrets.
-    let list = (path.last() != Some(&"plugins") || !text.contains(['[', '{', '"'])).then_some(list);
-    let mut readings = json.clone().into_iter().chain([string(text)]).chain(list);
-    let valid = below(schema, path).and_then(|part| readings.find(|one| fits(one, part, schema)));
-    valid.or(json).unwrap_or_else(|| string(text))
 }
 
 #[cfg(test)]

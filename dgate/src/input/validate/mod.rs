@@ -119,7 +119,41 @@ pub(crate) fn fits(node: &Node, schema: &Json, root: &Json) -> bool {
     errors.is_empty()
 }
 
+/// The part of `root` that describes the value at `path`, in which a number may select an item of a list.
+pub(crate) fn below_items<'s>(root: &'s Json, path: &[String]) -> Option<&'s Json> {
+    let check = Check::new(root);
+    path.iter().try_fold(root, |schema, step| {
+        let item = || step.parse::<usize>().ok().and(check.items(schema, 0));
+        check.field(schema, step, 0).or_else(item)
+    })
+}
+
+/// The paths of all named fields outside of lists.
+#[cfg(feature = "cli")]
+pub(crate) fn field_paths(root: &Json) -> BTreeSet<Vec<String>> {
+    let (check, mut paths) = (Check::new(root), BTreeSet::new());
+    let mut left = vec![(Vec::new(), root, 0)];
+    while let Some((path, schema, depth)) = left.pop() {
+        let Some(rules) = schema.as_object().filter(|_| depth < MAX_REFS) else {
+            continue;
+        };
+        left.extend(
+            check
+                .parts(rules)
+                .map(|part| (path.clone(), part, depth + 1)),
+        );
+        let fields = rules.get("properties").and_then(Json::as_object);
+        for (name, field) in fields.into_iter().flatten() {
+            let path = [&path[..], std::slice::from_ref(name)].concat();
+            paths.insert(path.clone());
+            left.push((path, field, depth + 1));
+        }
+    }
+    paths
+}
+
 /// The part of `root` that describes the value at `path`, if there is one.
+#[cfg(any(test, feature = "cli"))]
 pub(crate) fn below<'s>(root: &'s Json, path: &[&str]) -> Option<&'s Json> {
     let check = Check::new(root);
     path.iter()
@@ -435,7 +469,6 @@ impl<'s> Check<'s> {
         }
     }
 
-    #[cfg(feature = "cli")]
     fn items(&self, schema: &'s Json, depth: usize) -> Option<&'s Json> {
         let rules = schema.as_object().filter(|_| depth < MAX_REFS)?;
         let below = || {

@@ -10,7 +10,8 @@
 //!
 //! sled 0.34 needs some additions, which are explained at their code: a real `fdatasync` ([`Inner::flush`]), checksums
 //! and small pages ([`record`]), a recovery that survives failed reads ([`recover`]), a count that detects a lost tail
-//! ([`synced`]), a check for free disk space ([`space`]), and a way to give space back (`compact`).
+//! ([`synced`]), a check for free disk space ([`space`]), and a way to give space back (`compact`). On a
+//! full or read-only disk, sled cannot start, and [`deferred`] reads its files instead.
 //!
 //! Each batch of sled wakes its I/O threads and writes to the file twice. Small batches therefore wait in memory, and
 //! go to sled as one with the next sync.
@@ -18,21 +19,26 @@
 mod commit;
 #[cfg(feature = "cli")]
 mod compact;
+mod deferred;
 mod failure;
 mod files;
 mod log;
 mod open;
 mod pages;
+mod reader;
 mod record;
 mod recover;
 #[cfg(test)]
 #[cfg(feature = "cli")]
 mod recovery_tests;
+mod refusals;
 mod running;
 mod space;
 mod synced;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use deferred::open_or_defer;
 
 use super::folder::settle;
 use super::{Batch, DiskStatus, Store, StoreError, Visit};
@@ -41,8 +47,10 @@ use commit::{Commit, Failure};
 use open::Inner;
 use parking_lot::{Mutex, RwLock};
 use record::{CHUNK, Chunked, Record};
+use refusals::Refusals;
 use space::Space;
 use std::cmp::Ordering;
+use std::fs::File;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -69,6 +77,7 @@ pub struct SledStore {
     torn: AtomicBool,
     commit: Commit,
     space: Space,
+    refusals: Refusals,
 }
 
 impl SledStore {
@@ -85,7 +94,16 @@ impl SledStore {
 
     fn open_with(path: &Path, lock_timeout: Duration, space: Space) -> Result<Self, StoreError> {
         let lock = open::lock(path, lock_timeout, &space)?;
-        let (inner, sequence) = open::open(path, &lock, lock_timeout, &space)?;
+        Self::open_locked(path, &lock, lock_timeout, space)
+    }
+
+    fn open_locked(
+        path: &Path,
+        lock: &File,
+        lock_timeout: Duration,
+        space: Space,
+    ) -> Result<Self, StoreError> {
+        let (inner, sequence) = open::open(path, lock, lock_timeout, &space)?;
         Ok(Self {
             path: path.into(),
             inner: RwLock::new(Some(Arc::new(inner))),
@@ -95,6 +113,7 @@ impl SledStore {
             torn: AtomicBool::new(false),
             commit: Commit::starting_at(sequence),
             space,
+            refusals: Refusals::default(),
         })
     }
 
@@ -366,7 +385,8 @@ impl Store for SledStore {
             return Ok(());
         }
         let bytes = self.pending.read().bytes() + batch.bytes();
-        self.check_room(&inner, &batch, bytes)?;
+        self.check_room(&inner, &batch, bytes)
+            .inspect_err(|error| self.refusals.count(error))?;
         let sequence = self.commit.written() + 1;
         if bytes > PENDING {
             self.apply_pending(&inner)?;
@@ -405,6 +425,9 @@ impl Store for SledStore {
     fn disk(&self) -> Option<DiskStatus> {
         let failure = self.commit.failed();
         let room = self.space.check_room(&self.path, space::MARGIN);
+        if failure.is_none() {
+            self.refusals.observe(&self.path, room.as_ref().err());
+        }
         Some(DiskStatus {
             size: files::size_of_folder(&self.path.join("state")),
             free: self.space.free(&self.path),

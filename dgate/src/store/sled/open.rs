@@ -279,7 +279,15 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
     let file = path.join("lock");
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).read(true).write(true);
-    let opened = options.mode(0o600).open(&file);
+    options.mode(0o600);
+    // A lock needs no permission to write.
+    let open = |file: &Path| {
+        options.open(file).or_else(|error| match error.kind() {
+            ErrorKind::ReadOnlyFilesystem => File::open(file).map_err(|_| error),
+            _ => Err(error),
+        })
+    };
+    let opened = open(&file);
     let mut lock = opened.map_err(|error| io_error(path, error, space))?;
     let holder = |mut lock: &File| {
         let mut text = String::new();
@@ -289,7 +297,7 @@ pub(super) fn lock(path: &Path, timeout: Duration, space: &Space) -> Result<File
     let mut logged = false;
     // Without this file, the current process does not know that another one waits, and keeps the lock until its
     // shutdown is complete.
-    let next = options.open(path.join(NEXT)).ok();
+    let next = open(&path.join(NEXT)).ok();
     loop {
         match lock.try_lock() {
             Ok(()) => break,

@@ -32,6 +32,59 @@ pub(super) fn recover(state: &Path, file: &File) -> Result<Pages, OpenFailure> {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
 
+    let Survey {
+        pages,
+        synced,
+        stored,
+        log,
+        end,
+        cut,
+        segment,
+    } = survey(state, file)?;
+    if cut < synced.position {
+        let lowered = open_or_create(&state.join(synced::FILE))?;
+        let position = 0;
+        Synced { position, ..synced }.write(&lowered)?;
+        lowered.sync_data()?;
+    }
+    if cut == 0 {
+        // The first start may have written only a part of it.
+        if_there(fs::remove_file(state.join("conf")))?;
+    } else if pages != stored {
+        // The table comes first, because the heads of the later segments tell which gaps are harmless.
+        pages.save(state, &file.metadata()?)?;
+    }
+    pages.delete_others(state)?;
+    if end > cut || log.segments.range(cut..).next().is_some() {
+        for (_, offset) in log.segments.range(cut..).rev() {
+            log.erase(*offset)?;
+        }
+        file.sync_data()?;
+    }
+    if let Some(offset) = segment {
+        log.erase(offset + cut % SEGMENT)?;
+        file.sync_data()?;
+    }
+    Ok(pages)
+}
+
+/// The content of the files, before a recovery changes them.
+pub(super) struct Survey<'a> {
+    /// The table after the last complete batch.
+    pub(super) pages: Pages,
+    pub(super) synced: Synced,
+    /// The table in the file.
+    stored: Pages,
+    log: Log<'a>,
+    /// The position after the last valid message.
+    end: u64,
+    /// The position after the last complete batch, and the offset of its segment.
+    cut: u64,
+    segment: Option<u64>,
+}
+
+/// Replays the log in `file`. It writes nothing.
+pub(super) fn survey<'a>(state: &Path, file: &'a File) -> Result<Survey<'a>, OpenFailure> {
     let (stored, synced) = (Pages::load(state)?, Synced::load(state)?);
     let from = match stored.active {
         Some(_) => stored.end,
@@ -66,31 +119,15 @@ pub(super) fn recover(state: &Path, file: &File) -> Result<Pages, OpenFailure> {
         pages.end = cut.next_multiple_of(SEGMENT);
     }
 
-    if cut < synced.position {
-        let lowered = open_or_create(&state.join(synced::FILE))?;
-        let position = 0;
-        Synced { position, ..synced }.write(&lowered)?;
-        lowered.sync_data()?;
-    }
-    if cut == 0 {
-        // The first start may have written only a part of it.
-        if_there(fs::remove_file(state.join("conf")))?;
-    } else if pages != stored {
-        // The table comes first, because the heads of the later segments tell which gaps are harmless.
-        pages.save(state, &file.metadata()?)?;
-    }
-    pages.delete_others(state)?;
-    if end > cut || log.segments.range(cut..).next().is_some() {
-        for (_, offset) in log.segments.range(cut..).rev() {
-            log.erase(*offset)?;
-        }
-        file.sync_data()?;
-    }
-    if let Some(offset) = segment {
-        log.erase(offset + cut % SEGMENT)?;
-        file.sync_data()?;
-    }
-    Ok(pages)
+    Ok(Survey {
+        pages,
+        synced,
+        stored,
+        log,
+        end,
+        cut,
+        segment,
+    })
 }
 
 /// Applies the complete batches between two positions. Returns the position of the first invalid message that cannot
@@ -162,7 +199,7 @@ impl Tail {
         }))
     }
 
-    fn load(state: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn load(state: &Path) -> io::Result<Option<Self>> {
         let path = state.join(Self::FILE);
         let stored = if_there(read_whole(&path))?.unwrap_or_default();
         let sound = stored.split_last_chunk::<4>();

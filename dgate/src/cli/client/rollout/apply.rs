@@ -31,7 +31,7 @@ pub(in crate::cli::client) fn roll_out(
     prune: bool,
 ) -> Result<ExitCode, Failure> {
     let (api, output) = (client.connection.open()?, &client.output);
-    let body = start::body(WHAT, merged, settings.to_json(message))?;
+    let body = start::body(WHAT, merged, settings.to_json(message)?)?;
     let answer = send(&api, merged, &body, prune)?;
     let rollouts = answer["rollouts"].as_array().cloned().unwrap_or_default();
     let is_followed = |rollout: &&Value| {

@@ -1,6 +1,8 @@
 //! The options that `dgate rollout start` and `dgate apply --rollout` share. The gateway validates them and has their
 //! defaults.
 
+use crate::cli::client::failure::Failure;
+use crate::cli::client::http::option_or_variable;
 use serde_json::{Map, Value, json};
 
 /// The settings of a rollout.
@@ -52,7 +54,14 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 
 impl Settings {
     /// The fields for the Admin API. Those without an option are null.
-    pub(super) fn to_json(&self, message: Option<&str>) -> Value {
+    pub(super) fn to_json(&self, message: Option<&str>) -> Result<Value, Failure> {
+        let mut fields = self.fields(message);
+        fields["notify"] = self.notify()?.into();
+        Ok(fields)
+    }
+
+    /// The settings without the webhook.
+    fn fields(&self, message: Option<&str>) -> Value {
         let limit = |(name, value): &(String, String)| {
             let number = value.parse::<u64>();
             (name.clone(), number.map_or(json!(value), Value::from))
@@ -68,26 +77,21 @@ impl Settings {
             "preview": preview.map(|(header, value)| json!({"header": header, "value": value})),
             "guard": (!guard.is_empty()).then_some(guard),
             "on_failure": self.on_failure,
-            "notify": self.notify(),
             "message": message,
         })
     }
 
     /// The webhook. clap does not read its variables, because they must not count as options of a plain `apply`.
-    fn notify(&self) -> Option<Value> {
-        let or_variable = |option: &Option<String>, name: &str| {
-            let value = option.clone().or_else(|| std::env::var(name).ok());
-            value.filter(|value| !value.is_empty())
-        };
-        let secret = or_variable(&self.notify_secret, "DGATE_NOTIFY_SECRET");
-        let Some(url) = or_variable(&self.notify, "DGATE_NOTIFY_URL") else {
+    fn notify(&self) -> Result<Option<Value>, Failure> {
+        let secret = option_or_variable(self.notify_secret.as_deref(), "DGATE_NOTIFY_SECRET")?;
+        let Some(url) = option_or_variable(self.notify.as_deref(), "DGATE_NOTIFY_URL")? else {
             // The gateway reports the missing URL.
-            return self.notify_secret.is_some().then(|| json!({"url": ""}));
+            return Ok(self.notify_secret.is_some().then(|| json!({"url": ""})));
         };
-        Some(match secret {
+        Ok(Some(match secret {
             Some(secret) => json!({"url": url, "secret": secret}),
             None => json!({"url": url}),
-        })
+        }))
     }
 
     /// One of the options that are set, such as `--steps`.
@@ -98,8 +102,7 @@ impl Settings {
         if self.notify.is_some() || self.notify_secret.is_some() {
             return Some("--notify".to_owned());
         }
-        let mut fields = self.to_json(None);
-        fields["notify"].take();
+        let fields = self.fields(None);
         let (name, _) = fields.as_object()?.iter().find(|(_, v)| !v.is_null())?;
         Some(format!("--{}", name.replace('_', "-")))
     }

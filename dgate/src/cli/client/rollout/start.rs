@@ -45,7 +45,7 @@ impl Start {
             what,
         )?;
         let (api, output) = (self.client.connection.open()?, &self.client.output);
-        let settings = self.settings.to_json(self.message.as_deref());
+        let settings = self.settings.to_json(self.message.as_deref())?;
         let rollout = send(&api, what, &merged, body(what, &merged, settings)?)?;
         let id = format!("{}\n", rollout["id"]);
         if !self.settings.watch {

@@ -1,0 +1,96 @@
+//! Finds variables that were meant for DGate and have no effect, such as `DGATE_PROXY_LISTEN`.
+
+use super::Config;
+use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
+use super::overrides::{SECTIONS, overrides};
+use crate::input::validate::{field_paths, nearest, schema_of};
+
+/// The variables that set no field, without their prefix.
+const PLAIN: [&str; 2] = ["CONFIG", "ADMIN_API"];
+
+/// Like [`PLAIN`], for those that also exist with `_FILE`.
+const SECRET: [&str; 6] = [
+    "ADMIN_AUTH",
+    "ADMIN_KEY",
+    "BACKUP_PASSPHRASE",
+    "NOTIFY_SECRET",
+    "NOTIFY_URL",
+    "SECRET_KEY",
+];
+
+/// One warning for each such variable. `file` is the text of the configuration file. A name that resembles none of
+/// DGate's gets no warning, because it may belong to a script.
+pub(super) fn warnings(env: &Environment, file: &str) -> Vec<String> {
+    let overrides = overrides(env);
+    let mut warnings = Vec::new();
+    for (name, value) in env.iter() {
+        let upper = name.to_ascii_uppercase();
+        let Some(short) = upper.strip_prefix(PREFIX) else {
+            continue;
+        };
+        let stem = short.strip_suffix(FILE_SUFFIX).unwrap_or(short);
+        let has_effect = name == upper && (PLAIN.contains(&short) || SECRET.contains(&stem))
+            || overrides.iter().any(|one| one.name == name)
+            || is_used(name, file)
+            || is_used(name.strip_suffix(FILE_SUFFIX).unwrap_or(name), file);
+        if has_effect || value.is_empty() || is_service_link(name, value) {
+            continue;
+        }
+        let section = short.split('_').next().unwrap_or_default().to_lowercase();
+        let advice = match meant(short) {
+            Some(meant) => format!("did you mean `{PREFIX}{meant}`?"),
+            None if short.contains("__") || SECTIONS.contains(&section.as_str()) => {
+                "no setting has this name; `DGATE_PROXY__LISTEN` sets `proxy.listen`".to_owned()
+            }
+            None => continue,
+        };
+        warnings.push(format!(
+            "the environment variable `{name}` is ignored: {advice}"
+        ));
+    }
+    warnings
+}
+
+fn is_used(name: &str, file: &str) -> bool {
+    file.contains(&format!("${{{name}}}")) || file.contains(&format!("${{{name}:-"))
+}
+
+/// The most similar variable. Both names have no prefix.
+fn meant(name: &str) -> Option<String> {
+    let fields = field_paths(&schema_of::<Config>());
+    let fields = fields
+        .iter()
+        .filter(|path| SECTIONS.contains(&path[0].as_str()));
+    let fields = fields.map(|path| path.join("__").to_uppercase());
+    let known: Vec<String> = fields
+        .chain(PLAIN.into_iter().chain(SECRET).map(str::to_owned))
+        .collect();
+    let letters = |name: &str| name.replace(['_', '.', '-'], "");
+    let same = |name: &str| known.iter().find(|one| letters(one) == letters(name));
+    let last_step = || {
+        let end = format!("__{name}");
+        known
+            .iter()
+            .filter(|one| one.ends_with(&end))
+            .min_by_key(|one| one.len())
+    };
+    if let Some(found) = same(name).or_else(last_step) {
+        return Some(found.clone());
+    }
+    let similar = |name: &str| nearest(name, known.iter().map(String::as_str));
+    let Some(stem) = name.strip_suffix(FILE_SUFFIX) else {
+        return similar(name).map(str::to_owned);
+    };
+    let found = same(stem).map(String::as_str);
+    if let (None, Some(field)) = (
+        found,
+        similar(name).filter(|one| one.ends_with(FILE_SUFFIX)),
+    ) {
+        return Some(field.to_owned());
+    }
+    match found.or_else(|| similar(stem))? {
+        "LOG" => None,
+        found if PLAIN.contains(&found) => Some(found.to_owned()),
+        found => Some(format!("{found}{FILE_SUFFIX}")),
+    }
+}

@@ -1,0 +1,212 @@
+//! Variables that set fields of the configuration: `DGATE_PROXY__LISTEN` sets `proxy.listen`, and
+//! `DGATE_ADMIN__AUTH__KEYS__0__KEY_FILE` reads the key of the first item from a file.
+
+use super::Config;
+use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
+use crate::input::validate::{below_items, fits, schema_of};
+use crate::input::{Diagnostic, Format, Node, Span, Value, join, parse};
+use serde_json::Value as Json;
+
+/// The top-level fields that variables may override. Other variables with the prefix may belong to other programs, or
+/// have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
+pub(super) const SECTIONS: [&str; 9] = [
+    "node",
+    "log",
+    "metrics",
+    "reload",
+    "storage",
+    "proxy",
+    "admin",
+    "cluster",
+    "resources",
+];
+
+/// A variable that sets a field.
+pub(super) struct Override<'a> {
+    pub(super) name: &'a str,
+    pub(super) path: Vec<String>,
+    /// Whether the variable names a file that has the value.
+    pub(super) in_file: bool,
+}
+
+impl Override<'_> {
+    pub(super) fn pointer(&self) -> String {
+        let steps = self.path.iter();
+        steps.fold(String::new(), |pointer, step| join(&pointer, step))
+    }
+
+    fn text(&self, env: &Environment) -> Result<String, String> {
+        let name = self.name.strip_suffix(FILE_SUFFIX);
+        match name.filter(|_| self.in_file) {
+            Some(name) => env.value(name).map(Option::unwrap_or_default),
+            None => Ok(env.get(self.name).unwrap_or_default().to_owned()),
+        }
+    }
+}
+
+/// The variables that set fields. Parents come before their fields, and items in their order. Empty variables count as
+/// not set.
+pub(super) fn overrides(env: &Environment) -> Vec<Override<'_>> {
+    let schema = schema_of::<Config>();
+    let is_set = |(name, value): &(&str, &str)| !value.is_empty() && !is_service_link(name, value);
+    let read = |(name, _)| read_name(name, &schema);
+    let mut all: Vec<_> = env.iter().filter(is_set).filter_map(read).collect();
+    all.sort_by_cached_key(|one| {
+        let step = |step: &String| (step.parse::<usize>().ok(), step.clone());
+        one.path.iter().map(step).collect::<Vec<_>>()
+    });
+    all
+}
+
+fn read_name<'a>(name: &'a str, schema: &Json) -> Option<Override<'a>> {
+    let path_of = |name: &str| {
+        let steps = name.strip_prefix(PREFIX)?.split("__");
+        let path: Vec<String> = steps.map(str::to_lowercase).collect();
+        let known = SECTIONS.contains(&path[0].as_str()) && !path.iter().any(String::is_empty);
+        known.then_some(path)
+    };
+    let whole = path_of(name);
+    // A field such as `cert_file` keeps its meaning. The next line tells it from the key of a map.
+    let is_field = whole.as_ref().is_some_and(|path| {
+        let any_key = [&path[..path.len() - 1], &[String::new()]].concat();
+        below_items(schema, path).is_some() && below_items(schema, &any_key).is_none()
+    });
+    // Whoever sets `DGATE_LOG_FILE` wants a log in that file, and gets a warning.
+    let of_file = name
+        .strip_suffix(FILE_SUFFIX)
+        .filter(|_| !is_field && name != "DGATE_LOG_FILE")
+        .and_then(path_of)
+        .filter(|path| match path[0].as_str() {
+            "resources" => !has_file_field(path),
+            _ => below_items(schema, path).is_some(),
+        });
+    Some(Override {
+        name,
+        in_file: of_file.is_some(),
+        path: of_file.or(whole)?,
+    })
+}
+
+/// Whether this field of a resource also exists with `_file`. The schema of the file does not describe resources.
+fn has_file_field(path: &[String]) -> bool {
+    let path: Vec<&str> = path.iter().map(String::as_str).collect();
+    matches!(
+        path[..],
+        [_, "modules", _, "source"] | [_, "domains", _, "cert" | "key"] | [.., "config", "users"]
+    )
+}
+
+/// Applies overrides to the tree of a file. Returns those that took effect or failed, and the errors of the latter.
+pub(super) fn apply<'a>(
+    tree: &mut Node,
+    mut all: Vec<Override<'a>>,
+    env: &Environment,
+) -> (Vec<Override<'a>>, Vec<Diagnostic>) {
+    let schema = schema_of::<Config>();
+    let (mut errors, mut has_no_storage) = (Vec::new(), false);
+    all.retain(|one| {
+        // The container image sets `DGATE_STORAGE__PATH`, which its users cannot unset.
+        if has_no_storage && one.path[0] == "storage" {
+            return false;
+        }
+        let set = one.text(env).and_then(|text| {
+            let is_off = one.path == ["storage"] && text == "none";
+            has_no_storage |= is_off;
+            let node = match is_off {
+                true => Node::new(Value::Null),
+                false => interpret(&text, one, &schema),
+            };
+            set(tree, &one.path, node)
+        });
+        let error = |detail| Diagnostic::new(one.pointer(), Span::NONE, detail);
+        errors.extend(set.err().map(error));
+        true
+    });
+    (all, errors)
+}
+
+/// Sets the value at a path, in which a number selects an item of a list or appends one.
+fn set(tree: &mut Node, path: &[String], node: Node) -> Result<(), String> {
+    let Some((step, rest)) = path.split_first() else {
+        *tree = node;
+        return Ok(());
+    };
+    let index = step.parse::<usize>().ok();
+    match (&tree.value, index) {
+        (Value::Null, Some(0)) => *tree = Node::new(Value::List(Vec::new())),
+        // One address stands for a list.
+        (Value::String(_), Some(_)) => *tree = Node::new(Value::List(vec![tree.clone()])),
+        _ => {}
+    }
+    if let (Value::List(items), Some(index)) = (&mut tree.value, index) {
+        let length = items.len();
+        if index == length {
+            items.push(Node::new(Value::Null));
+        }
+        let gap = || format!("item {length} of the list is missing: number the items from 0");
+        return set(items.get_mut(index).ok_or_else(gap)?, rest, node);
+    }
+    let mut field = tree.get(step).cloned().unwrap_or(Node::new(Value::Null));
+    set(&mut field, rest, node)?;
+    tree.set(&[step.as_str()], field);
+    Ok(())
+}
+
+/// Interprets the text of a variable for its field: as JSON, as a string, as a list of strings with commas, or as YAML.
+/// The first valid interpretation is used.
+fn interpret(text: &str, of: &Override<'_>, schema: &Json) -> Node {
+    let string = |text: &str| Node::new(Value::String(text.to_owned()));
+    let json = serde_json::from_str::<Json>(text)
+        .ok()
+        .map(|json| Node::from_json(&json));
+    // Its positions would be taken for positions in the configuration file.
+    let yaml = || {
+        let node = parse(text, Format::Yaml).ok()?;
+        matches!(node.value, Value::List(_) | Value::Map(_))
+            .then(|| Node::from_json(&node.to_json()))
+    };
+    match of.path.len() {
+        _ if of.path[0] != "resources" => {}
+        // A bundle, its resources of one kind, or one resource.
+        ..=3 => return json.or_else(yaml).unwrap_or_else(|| string(text)),
+        // A secret is a text, even if it has only digits.
+        _ if of.in_file => return string(text),
+        _ => {}
+    }
+    let items = text.split(',').map(str::trim);
+    let items = items.filter(|item| !item.is_empty()).map(string);
+    let list = Node::new(Value::List(items.collect()));
+    // Broken JSON is not a list of the names of plugins, whose errors would quote its secrets.
+    let is_plugins = of.path.last().is_some_and(|last| last == "plugins");
+    let list = (!is_plugins || !text.contains(['[', '{', '"', '\n'])).then_some(list);
+    let readings = json.clone().into_iter().chain([string(text)]).chain(list);
+    let mut readings = readings.chain(std::iter::once_with(yaml).flatten());
+    let part = below_items(schema, &of.path);
+    let valid = part.and_then(|part| readings.find(|one| fits(one, part, schema)));
+    valid.or(json).unwrap_or_else(|| string(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_fields_can_be_overridden() {
+        let env: Environment = [
+            ("DGATE_PROXY__LISTEN", "a"),
+            ("DGATE_PROXY", "{}"),
+            ("DGATE_ADMIN_API", "x"),
+            ("DGATE_CONFIG", "x"),
+            ("DGATE_BIN", "x"),
+            ("DGATE_NONSENSE__X", "x"),
+            ("DGATE_PROXY__", "x"),
+            ("DGATE_LOG__LEVEL", ""),
+            ("PROXY__LISTEN", "x"),
+            ("DGATE_PROXY__LIMITS__MAX_URI", "64"),
+        ]
+        .into_iter()
+        .collect();
+        let found: Vec<_> = overrides(&env).iter().map(Override::pointer).collect();
+        assert_eq!(found, ["/proxy", "/proxy/limits/max_uri", "/proxy/listen"]);
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads a few settings without loading the configuration, which may be invalid or need secrets. `dgate healthcheck`
+//! gets its address here, and `dgate serve` the format of its last message.
+
+use super::environment::Environment;
+use super::load::{ConfigError, find, tree_of};
+use super::{LogFormat, misspelt, overrides};
+use crate::input::{Node, Value, text};
+use std::path::Path;
+
+/// The settings of a file and the variables, unvalidated.
+pub(crate) struct Preview {
+    tree: Node,
+    /// The text of the file. `None` if there is a file that was not read.
+    text: Option<String>,
+    env: Environment,
+    /// Why the settings of the file are missing.
+    pub(crate) error: Option<ConfigError>,
+}
+
+impl Preview {
+    /// Reads the file that `dgate serve` would use. Pipes are left alone, because they can be read only once.
+    pub(crate) fn new(explicit: Option<&Path>, env: Environment) -> Self {
+        let (mut tree, mut content, mut error) = (None, Some(String::new()), None);
+        if let Some(path) = find(explicit, &env, Path::new("")) {
+            content = None;
+            match path.metadata().is_ok_and(|file| !file.is_file()) {
+                true => {}
+                false => match text::read_bytes(&path) {
+                    Ok(bytes) => {
+                        content = text::decode(&bytes).ok().map(Into::into);
+                        match tree_of(&path, &bytes) {
+                            Ok(parsed) => tree = Some(parsed),
+                            Err(invalid) => error = Some(invalid),
+                        }
+                    }
+                    Err(source) => error = Some(ConfigError::Read { path, source }),
+                },
+            }
+        }
+        let mut tree = tree.unwrap_or(Node::new(Value::Null));
+        let readable = env.without_pipes();
+        // Errors concern only their own fields.
+        readable.substitute(&mut tree);
+        overrides::apply(&mut tree, overrides::overrides(&readable), &readable);
+        Self {
+            tree,
+            text: content,
+            env,
+            error,
+        }
+    }
+
+    /// The value of a field, if it is set.
+    pub(crate) fn get(&self, pointer: &str) -> Option<&Node> {
+        let node = self.tree.at(pointer);
+        node.filter(|node| node.value != Value::Null)
+    }
+
+    /// `log.format`, also from a file with a syntax error.
+    pub(crate) fn log_format(&self) -> LogFormat {
+        let broken = self.text.as_deref().filter(|_| self.error.is_some());
+        let name = self.get("/log/format").and_then(Node::as_str);
+        let name = name.or_else(|| format_in(broken?));
+        let format = name.and_then(|name| serde_json::from_value(name.into()).ok());
+        format.unwrap_or_default()
+    }
+
+    /// Warnings about variables that have no effect and are probably misspelt.
+    pub(crate) fn misspelt_variables(&self) -> Vec<String> {
+        misspelt::warnings(&self.env, self.text.as_deref().unwrap_or_default())
+    }
+}
+
+/// The word after the first `format` that follows `log`. It is the same in YAML, JSON and TOML.
+fn format_in(text: &str) -> Option<&str> {
+    let code = text.lines().filter_map(|line| line.split('#').next());
+    let words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    words
+        .filter(|word| !word.is_empty())
+        .skip_while(|word| *word != "log")
+        .skip_while(|word| *word != "format")
+        .nth(1)
+}

@@ -1,0 +1,262 @@
+//! The store of a gateway that starts on a full or read-only disk. A [`Reader`] serves the reads, and writes are refused.
+//! The first write that finds a writable disk opens the [`SledStore`], with all checks of a start.
+
+use super::failure::OpenFailure;
+use super::reader::Reader;
+use super::space::{MARGIN, Space};
+use super::{SledStore, files, open, record, refusals::Refusals};
+use crate::store::{Batch, DiskStatus, Store, StoreError, Visit};
+use parking_lot::{Mutex, RwLock};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The pause after an attempt to open the store has failed. Each attempt makes the readers wait.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Opens a store like [`SledStore::open`], and an existing one also if its disk is full or read-only.
+pub(crate) fn open_or_defer(
+    path: &Path,
+    lock_timeout: Duration,
+) -> Result<Arc<dyn Store>, StoreError> {
+    let space = Space::of_the_disk();
+    let lock = open::lock(path, lock_timeout, &space)?;
+    let error = match SledStore::open_locked(path, &lock, lock_timeout, Space::of_the_disk()) {
+        Ok(store) => return Ok(Arc::new(store)),
+        Err(error) => error,
+    };
+    let is_of_the_disk = match error {
+        StoreError::Full { .. } => true,
+        // Wrong permissions are a mistake in the setup, which a start should report.
+        StoreError::ReadOnly { .. } => is_read_only(path, &space),
+        _ => false,
+    };
+    if !is_of_the_disk || !path.join("state/db").exists() {
+        return Err(error);
+    }
+    let reader = read(path, &space)?;
+    // A disk can have free bytes and still refuse files: because of a quota, or without free inodes.
+    let is_unexplained = space.check_room(path, MARGIN).is_ok();
+    Ok(Arc::new(DeferredStore {
+        path: path.into(),
+        mode: RwLock::new(Mode::Reading(Box::new(reader), lock)),
+        attempt: Mutex::new(is_unexplained.then(|| Attempt::failed(&error))),
+        space,
+        refusals: Refusals::default(),
+    }))
+}
+
+fn is_read_only(path: &Path, space: &Space) -> bool {
+    matches!(space.usable(path), Err(StoreError::ReadOnly { .. }))
+}
+
+fn read(path: &Path, space: &Space) -> Result<Reader, StoreError> {
+    let reader = Reader::open(&path.join("state"), is_read_only(path, space));
+    reader.map_err(|cause| open::failure(path, cause, Duration::ZERO, space))
+}
+
+struct DeferredStore {
+    path: PathBuf,
+    mode: RwLock<Mode>,
+    /// The last attempt to open the store, if it has failed.
+    attempt: Mutex<Option<Attempt>>,
+    space: Space,
+    refusals: Refusals,
+}
+
+enum Mode {
+    /// With the lock of the directory.
+    Reading(Box<Reader>, File),
+    Open(Arc<SledStore>),
+    /// With the reason, and the lock of the directory.
+    Failed(String, #[allow(dead_code, reason = "it is only held")] File),
+    Closed,
+}
+
+/// What serves a read.
+enum Source<'a> {
+    Reader(&'a Reader),
+    Store(&'a SledStore),
+}
+
+struct Attempt {
+    at: Instant,
+    is_full: bool,
+    reason: String,
+}
+
+impl Attempt {
+    fn failed(error: &StoreError) -> Self {
+        Self {
+            at: Instant::now(),
+            is_full: matches!(error, StoreError::Full { .. }),
+            reason: error.to_string(),
+        }
+    }
+}
+
+impl DeferredStore {
+    fn read<T>(
+        &self,
+        with: impl FnOnce(Source<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        match &*self.mode.read() {
+            Mode::Reading(reader, _) => with(Source::Reader(reader)),
+            Mode::Open(store) => with(Source::Store(store)),
+            Mode::Failed(reason, _) => Err(self.failed(reason)),
+            Mode::Closed => Err(StoreError::Closed),
+        }
+    }
+
+    /// The store, if it is open. Its writes and syncs run without the lock of `mode`.
+    fn opened(&self) -> Result<Option<Arc<SledStore>>, StoreError> {
+        match &*self.mode.read() {
+            Mode::Reading(..) => Ok(None),
+            Mode::Open(store) => Ok(Some(store.clone())),
+            Mode::Failed(reason, _) => Err(self.failed(reason)),
+            Mode::Closed => Err(StoreError::Closed),
+        }
+    }
+
+    fn failed(&self, reason: &str) -> StoreError {
+        let (path, reason) = (self.path.clone(), reason.to_owned());
+        StoreError::Failed { path, reason }
+    }
+
+    fn unread(&self, cause: OpenFailure) -> StoreError {
+        open::failure(&self.path, cause, Duration::ZERO, &self.space)
+    }
+
+    /// Why the store cannot be opened. A failed attempt counts for the time `valid`.
+    fn check_disk(&self, valid: Duration) -> Result<(), StoreError> {
+        self.space.check_room(&self.path, MARGIN)?;
+        let attempt = self.attempt.lock();
+        let Some(attempt) = attempt.as_ref().filter(|last| last.at.elapsed() < valid) else {
+            return Ok(());
+        };
+        let source = match attempt.is_full {
+            true => std::io::ErrorKind::StorageFull.into(),
+            false => std::io::Error::other(attempt.reason.clone()),
+        };
+        Err(open::io_error(&self.path, source, &self.space))
+    }
+
+    /// Replaces the reader with the store. Readers wait in the meantime, because sled changes the files.
+    fn open(&self) -> Result<Arc<SledStore>, StoreError> {
+        self.check_disk(PAUSE)?;
+        let mut mode = self.mode.write();
+        let Mode::Reading(reader, lock) = &mut *mode else {
+            drop(mode);
+            return self.opened()?.ok_or(StoreError::Closed);
+        };
+        // Another writer may have tried during the wait.
+        self.check_disk(PAUSE)?;
+        let kept = lock.try_clone().map_err(|e| self.unread(e.into()))?;
+        let lost = match SledStore::open_locked(&self.path, lock, PAUSE, Space::of_the_disk()) {
+            Ok(store) if store.commit.written() == reader.sequence => {
+                let store = Arc::new(store);
+                *mode = Mode::Open(store.clone());
+                self.refusals.end(&self.path);
+                return Ok(store);
+            }
+            Ok(_) => "its content has changed since the start".to_owned(),
+            // sled may have moved pages before it failed.
+            Err(error) => match read(&self.path, &self.space) {
+                Ok(again) if again.sequence == reader.sequence => {
+                    **reader = again;
+                    *self.attempt.lock() = Some(Attempt::failed(&error));
+                    return Err(error);
+                }
+                _ => error.to_string(),
+            },
+        };
+        tracing::error!(
+            error = lost,
+            "the storage has failed, and rejects all writes: check the disk, then restart the gateway"
+        );
+        let error = self.failed(&lost);
+        *mode = Mode::Failed(lost, kept);
+        Err(error)
+    }
+}
+
+impl Store for DeferredStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.read(|source| match source {
+            Source::Reader(reader) => {
+                (reader.value(&record::entry(key))).map_err(|e| self.unread(e))
+            }
+            Source::Store(store) => store.get(key),
+        })
+    }
+
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.read(|source| match source {
+            Source::Reader(reader) => {
+                (reader.walk((from, to), true, visit)).map_err(|e| self.unread(e))
+            }
+            Source::Store(store) => store.scan(from, to, visit),
+        })
+    }
+
+    fn scan_back(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
+        self.read(|source| match source {
+            Source::Reader(reader) => {
+                (reader.walk((from, to), false, visit)).map_err(|e| self.unread(e))
+            }
+            Source::Store(store) => store.scan_back(from, to, visit),
+        })
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        let store = match self.opened()? {
+            Some(store) => store,
+            None if batch.is_empty() => return Ok(()),
+            None => self
+                .open()
+                .inspect_err(|error| self.refusals.count(error))?,
+        };
+        store.write(batch)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        // Without an open store, nothing was written.
+        self.opened()?.map_or(Ok(()), |store| store.sync())
+    }
+
+    fn disk(&self) -> Option<DiskStatus> {
+        // A check must not wait until the store is open.
+        let refusal = match self.mode.try_read().as_deref() {
+            Some(Mode::Open(store)) => return store.disk(),
+            Some(Mode::Failed(reason, _)) => Some(self.failed(reason)),
+            _ => {
+                let refusal = self.check_disk(Duration::MAX).err();
+                self.refusals.observe(&self.path, refusal.as_ref());
+                refusal
+            }
+        };
+        Some(DiskStatus {
+            size: files::size_of_folder(&self.path.join("state")),
+            free: self.space.free(&self.path),
+            refusal,
+        })
+    }
+
+    fn is_wanted(&self) -> bool {
+        open::is_wanted(&self.path)
+    }
+
+    fn close(&self) -> Result<(), StoreError> {
+        let before = std::mem::replace(&mut *self.mode.write(), Mode::Closed);
+        match before {
+            Mode::Open(store) => store.close(),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Reads a store without sled, which writes when it starts and when it reads. It changes no file, so it works on a full
+//! or read-only disk. Only the first key of each leaf is in memory.
+//!
+//! | page | layout; numbers are variable integers, and byte strings start with their length |
+//! | --- | --- |
+//! | page 0 | the name and the root page of each tree |
+//! | node | right sibling, merging child, 2 bytes (is merging, length of the prefix), lowest key, end key, 1 byte (0: leaf), count, keys, values or pages |
+//! | change of a leaf | 1 byte (0: set, 1: delete), key, value |
+
+use super::engine::Serialize;
+use super::failure::OpenFailure;
+use super::files::read_whole;
+use super::log::{MESSAGE_HEAD, Message, kind};
+use super::open::mismatch;
+use super::pages::{Page, Pages, Part};
+use super::record::{self, Record};
+use super::recover::{Survey, Tail, survey};
+use crate::store::Visit;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+type Result<T> = std::result::Result<T, OpenFailure>;
+
+/// The name of the only tree.
+const TREE: &[u8] = b"__sled__default";
+
+/// The content of a store. Nothing may write to its files in the meantime.
+pub(super) struct Reader {
+    state: PathBuf,
+    log: File,
+    length: u64,
+    pages: Pages,
+    /// The lowest key and the page of each leaf, in ascending order.
+    leaves: Vec<(Vec<u8>, u64)>,
+    /// The last leaf that was read, with its page. The chunks of a value are neighbours.
+    last: Mutex<Option<(u64, Arc<Node>)>>,
+    /// The number of batches.
+    pub(super) sequence: u64,
+}
+
+/// A page of the tree, with its changes.
+#[derive(Default)]
+struct Node {
+    /// The right sibling, or 0.
+    next: u64,
+    lowest: Vec<u8>,
+    /// Empty for the last node.
+    end: Vec<u8>,
+    /// `None` for a leaf.
+    first_child: Option<u64>,
+    entries: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Reader {
+    /// Finds the state that the next start of sled will have, and checks every entry. The caller has the lock.
+    pub(super) fn open(state: &Path, is_read_only: bool) -> Result<Self> {
+        let log = File::open(state.join("db"))?;
+        // The last process may have ended before its sync. Some read-only file systems reject the call.
+        if let (Err(error), false) = (log.sync_data(), is_read_only) {
+            return Err(error.into());
+        }
+        // After a failed sync, the kernel still returns the data that it could not write.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&log, 0, None, rustix::fs::Advice::DontNeed);
+        if let Some(tail) = Tail::load(state)?
+            && !tail.is_intact(&log)?
+        {
+            let reason = "the last start was interrupted, and its repair needs a writable disk";
+            return Err(io::Error::other(reason).into());
+        }
+        let Survey { pages, synced, .. } = survey(state, &log)?;
+        let mut reader = Self {
+            state: state.to_owned(),
+            length: log.metadata()?.len(),
+            log,
+            pages,
+            leaves: Vec::new(),
+            last: Mutex::new(None),
+            sequence: 0,
+        };
+        // A store that has never been synced may have no pages.
+        if !reader.pages.all.is_empty() {
+            reader.leaves = reader.find_leaves()?;
+        }
+        match reader.value(record::FORMAT_KEY)? {
+            Some(format) if format == record::FORMAT.to_le_bytes() => {}
+            None if synced.batches == 0 => {}
+            other => {
+                let number = other.and_then(|bytes| bytes.try_into().ok());
+                let number = number.map(|bytes| u32::from_le_bytes(bytes).to_string());
+                return Err(OpenFailure::Version(number.unwrap_or("unknown".into())));
+            }
+        }
+        let sequence = reader.value(record::SEQUENCE_KEY)?;
+        let sequence = sequence.and_then(|bytes| bytes.try_into().ok());
+        reader.sequence = sequence.map_or(0, u64::from_le_bytes);
+        if synced.batches > reader.sequence {
+            let reason = "the last acknowledged writes are missing";
+            return Err(OpenFailure::Damaged(reason.to_owned()));
+        }
+        Ok(reader)
+    }
+
+    /// Follows the siblings from the first leaf. The parents do not know the result of an unfinished split or merge.
+    fn find_leaves(&self) -> Result<Vec<(Vec<u8>, u64)>> {
+        let (mut leaves, mut page) = (Vec::new(), self.root()?);
+        let mut end = Vec::new();
+        for _ in &self.pages.all {
+            let node = self.node(page)?;
+            if let Some(child) = node.first_child {
+                page = child;
+                continue;
+            }
+            if node.lowest != end || (node.next == 0) != node.end.is_empty() {
+                break;
+            }
+            let mut entries = node.entries.iter();
+            if let Some((key, _)) = entries.find(|(k, v)| record::decode(k, v).is_none()) {
+                return Err(OpenFailure::Damaged(mismatch(key)));
+            }
+            leaves.push((node.lowest, page));
+            if node.next == 0 {
+                return Ok(leaves);
+            }
+            (page, end) = (node.next, node.end);
+        }
+        Err(invalid(page))
+    }
+
+    fn root(&self) -> Result<u64> {
+        let trees = self.payloads(0)?.pop().unwrap_or_default();
+        let mut rest = Fields(&trees);
+        while let (Some(name), Some(root)) = (rest.bytes(), rest.number()) {
+            if name == TREE {
+                return Ok(root);
+            }
+        }
+        Err(invalid(0))
+    }
+
+    fn node(&self, page: u64) -> Result<Node> {
+        Node::decode(&self.payloads(page)?).ok_or_else(|| invalid(page))
+    }
+
+    /// The whole page, followed by its changes.
+    fn payloads(&self, page: u64) -> Result<Vec<Vec<u8>>> {
+        let Some(Page::Used(parts)) = self.pages.all.get(page as usize) else {
+            return Err(invalid(page));
+        };
+        parts.iter().map(|part| self.payload(page, part)).collect()
+    }
+
+    fn payload(&self, page: u64, Part { place, .. }: &Part) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; place.size.max(MESSAGE_HEAD) as usize];
+        let there = (bytes.len() as u64).min(self.length.saturating_sub(place.offset));
+        self.log
+            .read_exact_at(&mut bytes[..there as usize], place.offset)?;
+        let found = Message::decode(&bytes, place.position);
+        let found = found.filter(|(message, _)| message.page == page);
+        let (message, _) = found.ok_or_else(|| invalid(page))?;
+        let blob = message.number();
+        let Some(blob) = blob.filter(|_| kind::BLOB.contains(&message.kind)) else {
+            return Ok(message.payload.to_vec());
+        };
+        // A checksum and the kind come first. The entries have their own checksums.
+        let bytes = read_whole(&self.state.join("blobs").join(blob.to_string()))?;
+        Ok(bytes.get(5..).ok_or_else(|| invalid(page))?.to_vec())
+    }
+
+    fn leaf(&self, page: u64) -> Result<Arc<Node>> {
+        let last = self.last.lock().clone();
+        if let Some((_, node)) = last.filter(|(last, _)| *last == page) {
+            return Ok(node);
+        }
+        let node = Arc::new(self.node(page)?);
+        *self.last.lock() = Some((page, node.clone()));
+        Ok(node)
+    }
+
+    /// The index of the leaf for a key.
+    fn place(&self, stored: &[u8]) -> usize {
+        let after = self
+            .leaves
+            .partition_point(|(lowest, _)| lowest[..] <= *stored);
+        after.saturating_sub(1)
+    }
+
+    /// The value for a key of sled.
+    pub(super) fn value(&self, stored: &[u8]) -> Result<Option<Vec<u8>>> {
+        let Some((_, page)) = self.leaves.get(self.place(stored)) else {
+            return Ok(None);
+        };
+        let leaf = self.leaf(*page)?;
+        let found = leaf.entries.get(stored);
+        found.map(|found| self.join(stored, found)).transpose()
+    }
+
+    fn join(&self, stored: &[u8], found: &[u8]) -> Result<Vec<u8>> {
+        let damaged = || OpenFailure::Damaged(mismatch(stored));
+        match record::decode(stored, found).ok_or_else(damaged)? {
+            Record::Inline(value) => Ok(value.to_vec()),
+            Record::Chunked(at) => at.keys().try_fold(Vec::new(), |mut whole, key| {
+                whole.extend(self.value(&key)?.ok_or_else(damaged)?);
+                Ok(whole)
+            }),
+        }
+    }
+
+    /// Visits the entries in a range of keys of the store.
+    pub(super) fn walk(
+        &self,
+        (from, to): (&[u8], Option<&[u8]>),
+        is_ascending: bool,
+        visit: Visit<'_>,
+    ) -> Result<()> {
+        let from = record::entry(from);
+        let to = to.map_or(record::END.to_vec(), record::entry);
+        if from >= to {
+            return Ok(());
+        }
+        let leaves = self.leaves.get(self.place(&from)..=self.place(&to));
+        for (_, page) in in_order(leaves.unwrap_or_default().iter(), is_ascending) {
+            let leaf = self.leaf(*page)?;
+            let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+            for (stored, found) in in_order(leaf.entries.range::<[u8], _>(range), is_ascending) {
+                if let Some(key) = record::key_of(stored)
+                    && !visit(key, &self.join(stored, found)?)
+                {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn in_order<I: DoubleEndedIterator>(
+    mut all: I,
+    is_ascending: bool,
+) -> impl Iterator<Item = I::Item> {
+    std::iter::from_fn(move || match is_ascending {
+        true => all.next(),
+        false => all.next_back(),
+    })
+}
+
+fn invalid(page: u64) -> OpenFailure {
+    OpenFailure::Damaged(format!("page {page} cannot be read"))
+}
+
+impl Node {
+    fn decode(payloads: &[Vec<u8>]) -> Option<Self> {
+        let (whole, changes) = payloads.split_first()?;
+        let mut rest = Fields(whole);
+        let (next, _merging_child, _is_merging) = (rest.number()?, rest.number()?, rest.byte()?);
+        let (shared, lowest, end) = (rest.byte()?, rest.bytes()?, rest.bytes()?);
+        let prefix = lowest.get(..usize::from(shared))?;
+        let (is_leaf, count) = (rest.byte()? == 0, rest.number()?);
+        let keys: Vec<_> = (0..count).map(|_| rest.bytes()).collect::<Option<_>>()?;
+        let mut node = Self {
+            next,
+            lowest: lowest.to_vec(),
+            end: end.to_vec(),
+            ..Self::default()
+        };
+        if !is_leaf {
+            // No change of a parent removes its first child.
+            node.first_child = Some(rest.number()?);
+            return Some(node);
+        }
+        for key in keys {
+            let value = rest.bytes()?.to_vec();
+            node.entries.insert([prefix, key].concat(), value);
+        }
+        for change in changes {
+            let mut rest = Fields(change);
+            match rest.byte()? {
+                0 => {
+                    let key = [prefix, rest.bytes()?].concat();
+                    node.entries.insert(key, rest.bytes()?.to_vec())
+                }
+                1 => node.entries.remove(&[prefix, rest.bytes()?].concat()),
+                // The steps of a merge. The leaf is valid as long as its left sibling refers to it.
+                _ => None,
+            };
+        }
+        Some(node)
+    }
+}
+
+/// The unread part of a payload.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.take(1)?.first().copied()
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        // sled panics if a number is cut off.
+        let mut padded = [0; 9];
+        let there = self.0.len().min(padded.len());
+        padded[..there].copy_from_slice(&self.0[..there]);
+        let mut rest = &padded[..];
+        let number = u64::deserialize(&mut rest).ok()?;
+        self.take(padded.len() - rest.len()).map(|_| number)
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.take(length)
+    }
+}

@@ -1,0 +1,58 @@
+//! Reports a disk that refuses writes: each write in a metric, and the disk in the log, at most once a minute.
+
+use crate::store::StoreError;
+use parking_lot::Mutex;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+const METRIC: &str = "dgate_storage_refused_writes_total";
+
+#[derive(Default)]
+pub(super) struct Refusals(Mutex<Logged>);
+
+#[derive(Default)]
+struct Logged {
+    /// The time of the last error in the log.
+    at: Option<Instant>,
+    /// Whether no record has followed that error yet.
+    is_open: bool,
+}
+
+impl Refusals {
+    /// Notes a refused write.
+    pub(super) fn count(&self, error: &StoreError) {
+        metrics::counter!(METRIC).increment(1);
+        self.log(error);
+    }
+
+    /// Notes the result of a check of the disk.
+    pub(super) fn observe(&self, path: &Path, refusal: Option<&StoreError>) {
+        // The recorder of the metrics may be younger than the store.
+        metrics::describe_counter!(
+            METRIC,
+            "Writes that the storage refused because its disk is full or read-only."
+        );
+        metrics::counter!(METRIC).increment(0);
+        match refusal {
+            Some(error) => self.log(error),
+            None => self.end(path),
+        }
+    }
+
+    /// Notes that the disk accepts writes.
+    pub(super) fn end(&self, path: &Path) {
+        if std::mem::take(&mut self.0.lock().is_open) {
+            tracing::info!(path = %path.display(), "the storage accepts writes again");
+        }
+    }
+
+    fn log(&self, error: &StoreError) {
+        let mut logged = self.0.lock();
+        if logged.at.is_none_or(|at| at.elapsed() >= INTERVAL) {
+            (logged.at, logged.is_open) = (Some(Instant::now()), true);
+            tracing::error!(%error, "the storage refuses writes; what is stored is still served");
+        }
+    }
+}
