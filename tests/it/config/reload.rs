@@ -260,10 +260,10 @@ async fn sighup_applies_admin_settings() {
 async fn sighup_warns_about_changes_that_need_a_restart() {
     let process = Process::start(json!({}));
     process.reload(
-        json!({"log": {"level": "debug"}, "storage": {"path": "data", "lock_timeout": "1s"},
+        json!({"log": {"format": "text"}, "storage": {"path": "data", "lock_timeout": "1s"},
         "admin": {"listen": "127.0.0.1:9"}, "proxy": {"workers": 1}}),
     );
-    for what in ["log", "storage", "admin.listen", "proxy.workers"] {
+    for what in ["log.format", "storage", "admin.listen", "proxy.workers"] {
         process.wait_for_line(&format!("{what} has changed: restart"));
     }
     process.wait_for_line("configuration file reloaded");

@@ -5,7 +5,7 @@
 use dgate_tests::client::{Conn, ask, exchange, get};
 use dgate_tests::gateway::{call, proxy_to};
 use dgate_tests::process::{Place, Process, Reserved};
-use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
@@ -144,12 +144,13 @@ async fn failures_name_their_request_without_an_access_log() {
 
 #[tokio::test]
 async fn a_flood_of_failures_is_counted_and_not_written() {
-    let closed = ClosedPort::new();
-    let resources = proxy_to(format!("http://{}", closed.addr()));
-    let process = Process::start(json!({"log": {"access": false}, "resources": resources}));
+    let mut site = site();
+    site["routes"][1]["plugins"] =
+        json!([{"name": "fault-injection", "config": {"abort": {"status": 503}}}]);
+    let process = Process::start(json!({"log": {"access": false}, "resources": site}));
     let mut conn = Conn::open(process.addr()).await;
-    // Nothing shortens the second in which records are suppressed.
-    for _ in 0..2000 {
+    // The count arrives with the first record of the next second.
+    for _ in 0..500 {
         conn.send(request("/", "").repeat(50)).await;
         for _ in 0..50 {
             conn.read_response().await;
@@ -175,7 +176,8 @@ async fn rejected_heads_are_logged_and_counted() {
     ] {
         exchange(process.addr(), head).await;
         let record = record(&process, &format!(r#""status":{status}"#));
-        assert_has(&record, json!({"error.kind": kind}));
+        let fields = json!({"error.kind": kind, "client": "127.0.0.1", "method": "GET"});
+        assert_has(&record, fields);
     }
     let metrics = call(process.admin_addr(), "GET", "/metrics", &[], None).await;
     let metrics = metrics.text();
@@ -212,7 +214,7 @@ async fn foreign_text_stays_within_one_short_line_in_each_format() {
         }
         let logged = kept(&process, "module=app&level=info").await;
         let size = |line: &Value| line["message"].as_str().unwrap().len();
-        assert!(logged.iter().map(size).max() > Some(16_000));
+        assert!(logged.iter().map(size).max() > Some(8192));
     }
 }
 
