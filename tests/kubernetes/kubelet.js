@@ -96,7 +96,7 @@ async function sync(pod) {
   if (metadata.deletionTimestamp) {
     const code = await pod.container?.stop(metadata.deletionGracePeriodSeconds);
     if (code !== 0 && pod.container) failures.push(`${metadata.name} has stopped with code ${code}`);
-    return api(`${path}?gracePeriodSeconds=0`, "DELETE", { preconditions: { uid: metadata.uid } });
+    return api(path, "DELETE", { gracePeriodSeconds: 0, preconditions: { uid: metadata.uid } });
   }
   if (!spec.nodeName) {
     const names = spec.volumes.flatMap((volume) => volume.persistentVolumeClaim?.claimName ?? []);
@@ -151,7 +151,7 @@ export async function startKubelet() {
   });
   let running = true;
   const loop = (async () => {
-    for (; running; await setTimeout(250)) await refresh();
+    for (; running; await setTimeout(400)) await refresh();
   })();
   return () => {
     running = false;

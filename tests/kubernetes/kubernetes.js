@@ -18,9 +18,10 @@ let agent;
 /** Calls the API server. An error has the `status` of the response. */
 export async function api(path, method = "GET", body = undefined) {
   const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
-  const headers = { authorization: `Bearer ${token}`, "content-type": type };
+  const json = JSON.stringify(body) ?? "";
+  const headers = { authorization: `Bearer ${token}`, "content-type": type, "content-length": Buffer.byteLength(json) };
   agent ??= new Agent({ keepAlive: true, ca: readFileSync(certificate) });
-  const { status, text } = await ask(server + path, { method, headers, agent, body: JSON.stringify(body) });
+  const { status, text } = await ask(server + path, { method, headers, agent, body: json });
   if (status >= 300) throw Object.assign(new Error(`${method} ${path}: ${text}`), { status });
   return JSON.parse(text);
 }

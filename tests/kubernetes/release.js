@@ -57,7 +57,7 @@ export class Release {
     const statuses = new Set();
     let running = true;
     const traffic = async () => {
-      for (; running; await setTimeout(100)) {
+      for (; running; await setTimeout(200)) {
         for (const { targetRef } of endpoints(this.space, "dgate")) {
           const container = pods.get(targetRef.uid)?.container;
           // On a busy machine, the endpoints can be late by more than the short delay of the test.

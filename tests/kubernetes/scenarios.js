@@ -187,7 +187,7 @@ async function single(step) {
     assert.match(await node.exec("cat", "/proc/1/status"), /^Uid:\t10001\t/m);
     await assert.rejects(node.exec("touch", "/file"), /Read-only file system/);
     await assert.rejects(node.get("/healthz", 9080), /ECONNREFUSED/);
-    await assert.rejects(node.exec("ls", "/var/lib/dgate/secret.key"), /No such file/);
+    assert.doesNotMatch(await node.exec("ls", "/var/lib/dgate/data"), /secret\.key/);
   });
 
   await step("keeps its routes and secrets when its pod is deleted", async () => {
@@ -279,6 +279,7 @@ async function values(step) {
   await step("the examples of the manual are valid", async () => {
     const examples = [...readFileSync(join(top, "docs/kubernetes.md"), "utf8").matchAll(/```yml\n(.*?)```/gs)];
     assert.ok(examples.length > 0);
+    writeFileSync(join(work, "hello.ts"), examples.join().match(/hello\.ts: \|\n(.*)/)[1]);
     for (const [, example] of examples) {
       writeFileSync(join(work, "example.yaml"), await configuration(example));
       await run(binary, ["check", "example.yaml"], { cwd: work, env: { ORDERS_KEY: "key" } });

@@ -32,7 +32,7 @@ export const shell = (script) => run("sh", ["-ec", script]);
 
 /** Repeats `check` until it throws no error. */
 export async function eventually(check) {
-  for (const end = Date.now() + 90_000; ; await setTimeout(200)) {
+  for (const end = Date.now() + 90_000; ; await setTimeout(300)) {
     try {
       return await check();
     } catch (error) {

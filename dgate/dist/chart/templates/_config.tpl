@@ -24,7 +24,8 @@ admin:
   # A change would reach one pod only, and end with it.
   watch_only: true
   {{- else }}
-storage: { path: /var/lib/dgate }
+# The top folder of a volume belongs to root, so the gateway could not close it to other users.
+storage: { path: /var/lib/dgate/data }
   {{- end }}
 {{- if eq .Values.mode "cluster" }}
 cluster:

@@ -36,9 +36,12 @@ spec:
         - { name: DGATE_PROXY__LISTEN, value: "{{ include "dgate.host" . }}:8080" }
         {{- if $stateless }}
         - { name: DGATE_STORAGE, value: none }
-        {{- else if .Values.storage.existingSecret }}
+        {{- else }}
+        - { name: DGATE_STORAGE__PATH, value: /var/lib/dgate/data }
+        {{- end }}
+        {{- with .Values.storage.existingSecret }}
         - name: DGATE_SECRET_KEY
-          valueFrom: { secretKeyRef: { name: {{ quote .Values.storage.existingSecret }}, key: key } }
+          valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }
         {{- end }}
         {{- with include "dgate.adminSecret" . }}
         - name: DGATE_ADMIN_KEY

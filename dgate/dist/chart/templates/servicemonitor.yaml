@@ -6,7 +6,8 @@ metadata:
   {{- include "dgate.metadata" . | nindent 2 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  jobLabel: app.kubernetes.io/name
+  # The alerts add up the gateways of a job, so each release is one.
+  jobLabel: app.kubernetes.io/instance
   selector:
     matchLabels: {{- include "dgate.selector" . | nindent 6 }}
   endpoints:
