@@ -187,6 +187,8 @@ async fn connections_above_max_connections_wait() {
         let mut conn = Conn::open(gateway.addr()).await;
         conn.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert_eq!(conn.read_response().await.status, 200);
+        // An idle connection would make room.
+        conn.send("GET /").await;
         first.push(conn);
     }
     let mut third = Conn::open(gateway.addr())

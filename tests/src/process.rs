@@ -421,7 +421,10 @@ fn ended(child: &mut Child, within: Duration) -> Option<ExitStatus> {
 }
 
 /// The path of the binary, which is built if necessary.
-fn binary() -> &'static Path {
+///
+/// # Panics
+/// If it cannot be built.
+pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
         if let Some(given) = std::env::var_os("DGATE_BIN") {

@@ -10,6 +10,8 @@ use super::call::Calls;
 use super::date;
 use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, InFlight};
+use super::report;
+use super::resets::Resets;
 use super::upload::Upload;
 use super::upload::window::{SIZES, Windows};
 use bytes::Bytes;
@@ -70,8 +72,8 @@ pub(super) struct Http2<S, H> {
 }
 
 enum State<S> {
-    Greeting(Handshake<Tolerant<S>, Bytes>),
-    Open(Connection<Tolerant<S>, Bytes>),
+    Greeting(Handshake<Tolerant<Resets<S>>, Bytes>),
+    Open(Connection<Tolerant<Resets<S>>, Bytes>),
 }
 
 impl<S, H> Http2<S, H>
@@ -103,6 +105,7 @@ where
         if limits.extended_connect {
             builder.enable_connect_protocol();
         }
+        let stream = Resets::new(stream, calls.info.clone());
         Self {
             state: State::Greeting(builder.handshake(Tolerant::from_client(stream))),
             calls,
@@ -117,6 +120,14 @@ where
         self.leaving = true;
         if let State::Open(open) = &mut self.state {
             open.graceful_shutdown();
+        }
+    }
+
+    /// Sends GOAWAY and closes without waiting for the client, which repeats the requests that are on their way.
+    pub(super) fn leave_at_once(&mut self) {
+        self.leaving = true;
+        if let State::Open(open) = &mut self.state {
+            open.abrupt_shutdown(Reason::NO_ERROR);
         }
     }
 
@@ -145,6 +156,8 @@ where
     }
 
     fn begin(&mut self, request: Request<RecvStream>, mut reply: SendResponse<Bytes>) {
+        let id = reply.stream_id().as_u32();
+        self.calls.info.state.set_last_stream(id);
         // A request that is cancelled before it is accepted starts no work.
         if let Poll::Ready(Ok(_)) = reply.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return;
@@ -185,6 +198,14 @@ struct Stream {
     /// Whether the response has only a head.
     bare: bool,
     unread: Unread,
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            report::Reason::StreamPanic.report_for(self.unread.info.peer);
+        }
+    }
 }
 
 impl Stream {
@@ -345,6 +366,7 @@ impl Unread {
             }
             self.progress = progress;
             if since.elapsed() >= idle {
+                report::Reason::StreamUnread.report_for(self.info.peer);
                 return Poll::Ready(());
             }
             let ends = *since + idle;

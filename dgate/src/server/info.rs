@@ -31,7 +31,7 @@ pub struct ConnInfo {
     /// Set when the connection is served.
     pub(super) drain: OnceLock<super::drain::Drain>,
     /// Held as long as the socket is open, also after an upgrade.
-    _permit: Option<Permit>,
+    pub(super) permit: Option<Permit>,
 }
 
 /// The data of a TLS session.
@@ -160,7 +160,7 @@ impl ConnInfo {
             forwarded_port: OnceLock::new(),
             belongings: Belongings::default(),
             drain: OnceLock::new(),
-            _permit: permit,
+            permit,
         }
     }
 

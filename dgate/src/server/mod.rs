@@ -9,6 +9,7 @@ mod ahead;
 mod call;
 mod conn;
 mod date;
+mod descriptors;
 mod direct;
 mod drain;
 #[cfg(any(test, dgate_fuzz))]
@@ -19,7 +20,10 @@ mod info;
 mod inherited;
 mod protocol;
 mod refusal;
+mod report;
+mod resets;
 mod rest;
+mod scrape;
 mod state;
 mod target;
 #[cfg(test)]
@@ -27,11 +31,16 @@ mod tests;
 #[cfg(feature = "tls")]
 mod tls;
 mod upload;
+mod watchdog;
 mod wire;
 
+#[cfg(feature = "cli")]
+pub(crate) use descriptors::raise_descriptor_limit;
 pub use drain::{Drain, Guard};
 pub use handler::Handler;
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};
+#[cfg(feature = "admin")]
+pub(crate) use scrape::publish_metrics;
 #[cfg(feature = "tls")]
 pub use tls::TlsKeys;
 #[cfg(feature = "tls")]
@@ -50,6 +59,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use watchdog::{Watchdog, Workers};
 
 /// A listening gateway. Dropping it ends its workers immediately. Use [`Server::shutdown`] to let them finish.
 pub struct Server {
@@ -60,6 +70,7 @@ pub struct Server {
     /// The files of the unix sockets that this server has created.
     files: Vec<SocketFile>,
     workers: Vec<JoinHandle<()>>,
+    _watchdog: Watchdog,
     /// Shared by the TLS listeners.
     #[cfg(feature = "tls")]
     default: Option<DefaultCertificate>,
@@ -110,6 +121,8 @@ impl Server {
         let drain = Drain::new();
         let (max, per_ip) = host.max_connections();
         let bounds = Arc::new(Bounds::held(max, per_ip));
+        bounds.share_descriptors(descriptors::for_clients(workers));
+        let watched = Arc::new(Workers::default());
         let (mut addresses, mut files) = (Vec::new(), Vec::new());
         #[cfg(feature = "tls")]
         let mut default = None;
@@ -137,6 +150,8 @@ impl Server {
                 mine.push((listener, one.clone()));
             }
         }
+        let watchdog = Watchdog::start(watched.clone())?;
+        scrape::include(&bounds, &watched);
         let mut threads = Vec::new();
         for (index, sockets) in sockets.into_iter().enumerate() {
             let worker = Worker {
@@ -144,6 +159,7 @@ impl Server {
                 host: host.clone(),
                 drain: drain.clone(),
                 bounds: bounds.clone(),
+                watched: watched.clone(),
             };
             let thread = std::thread::Builder::new().name(format!("dgate-worker-{index}"));
             threads.push(thread.spawn(move || worker.run(sockets))?);
@@ -155,6 +171,7 @@ impl Server {
             bound: addresses,
             files,
             workers: threads,
+            _watchdog: watchdog,
             #[cfg(feature = "tls")]
             default,
         })
@@ -184,6 +201,8 @@ impl Server {
     pub(crate) fn reload(&self, host: &impl Host) {
         let (max, per_ip) = host.max_connections();
         self.bounds.set(max, per_ip);
+        let share = descriptors::for_clients(self.workers.len());
+        self.bounds.share_descriptors(share);
     }
 
     /// Replaces the default certificate for new handshakes. With `None`, only domains have certificates.
@@ -245,6 +264,7 @@ struct Worker<H> {
     host: H,
     drain: Drain,
     bounds: Arc<Bounds>,
+    watched: Arc<Workers>,
 }
 
 impl<H: Host> Worker<H> {
@@ -265,6 +285,7 @@ impl<H: Host> Worker<H> {
                 return;
             }
         };
+        let _watched = self.watched.watch(self.index, runtime.metrics());
         runtime.block_on(async {
             batch::start();
             for (listener, listen) in sockets {

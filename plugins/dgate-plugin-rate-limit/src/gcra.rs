@@ -65,6 +65,21 @@ impl Rate {
         self.capacity / self.interval
     }
 
+    /// The time that a response names. With no request left, it is the time until the next one passes, as in
+    /// `Retry-After`. Otherwise, it is the time until the whole burst is available again.
+    pub(crate) fn reset(self, verdict: Verdict) -> Duration {
+        match verdict.wait {
+            Some(wait) => wait,
+            None if verdict.remaining > 0 => verdict.full,
+            None => {
+                let others = Duration::from_nanos(self.capacity - self.interval);
+                // The verdict of a cluster is an estimate, and that of a rollout may be for another rate.
+                let next = verdict.full.saturating_sub(others);
+                next.clamp(Duration::from_nanos(1), Duration::from_nanos(self.interval))
+            }
+        }
+    }
+
     /// The higher rate with the higher burst.
     pub(crate) fn covering(self, other: Self) -> Self {
         let interval = self.interval.min(other.interval);

@@ -304,17 +304,17 @@ impl Shared {
     fn tell(&self, verdict: Verdict, mut header: impl FnMut(HeaderName, HeaderValue)) {
         const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
         const STATE: HeaderName = HeaderName::from_static("ratelimit");
-        let full = seconds(verdict.full);
+        let reset = seconds(self.counter.rate.reset(verdict));
         header(POLICY, self.policy.clone());
         header(
             STATE,
-            state(self.counter.keys.by().word(), verdict.remaining, full),
+            state(self.counter.keys.by().word(), verdict.remaining, reset),
         );
         if self.legacy {
             let legacy = [
                 ("ratelimit-limit", u64::from(self.limit)),
                 ("ratelimit-remaining", verdict.remaining),
-                ("ratelimit-reset", full),
+                ("ratelimit-reset", reset),
             ];
             for (name, value) in legacy {
                 header(HeaderName::from_static(name), value.into());
@@ -335,7 +335,7 @@ fn policy(config: &RateLimitConfig) -> HeaderValue {
 }
 
 /// The value of `RateLimit`. Each response needs it, and `format!` takes five times as long.
-fn state(word: &str, remaining: u64, full: u64) -> HeaderValue {
+fn state(word: &str, remaining: u64, reset: u64) -> HeaderValue {
     let mut digits = itoa::Buffer::new();
     let mut text = Vec::with_capacity(64);
     text.extend_from_slice(b"\"");
@@ -343,7 +343,7 @@ fn state(word: &str, remaining: u64, full: u64) -> HeaderValue {
     text.extend_from_slice(b"\";r=");
     text.extend_from_slice(digits.format(remaining).as_bytes());
     text.extend_from_slice(b";t=");
-    text.extend_from_slice(digits.format(full).as_bytes());
+    text.extend_from_slice(digits.format(reset).as_bytes());
     HeaderValue::from_maybe_shared(Bytes::from(text))
         .expect("a word, two numbers and their punctuation are visible ASCII")
 }

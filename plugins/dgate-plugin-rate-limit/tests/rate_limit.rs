@@ -65,10 +65,30 @@ async fn allows_a_burst_and_then_one_request_per_interval() {
         (429, "rate_limited")
     );
     assert_eq!(header(&refused, "retry-after"), "1");
-    assert_eq!(header(&refused, "ratelimit"), "\"client_ip\";r=0;t=3");
+    assert_eq!(header(&refused, "ratelimit"), "\"client_ip\";r=0;t=1");
     tokio::time::advance(Duration::from_secs(1)).await;
     assert!(from(&stack, "10.0.0.1").await.is_ok());
     assert!(from(&stack, "10.0.0.1").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_headers_name_the_same_wait_and_it_is_enough() {
+    for burst in [1, 3, 10] {
+        let config = json!({"limit": 3, "window": "1m", "burst": burst, "legacy_headers": true});
+        let stack = limited(config);
+        for _ in 1..burst {
+            from(&stack, "10.0.0.1").await.unwrap();
+        }
+        let last = from(&stack, "10.0.0.1").await.unwrap();
+        assert_eq!(last.headers()["ratelimit"], "\"client_ip\";r=0;t=20");
+        tokio::time::advance(Duration::from_millis(5500)).await;
+        let refused = from(&stack, "10.0.0.1").await.unwrap_err();
+        assert_eq!(header(&refused, "retry-after"), "15");
+        assert_eq!(header(&refused, "ratelimit"), "\"client_ip\";r=0;t=15");
+        assert_eq!(header(&refused, "ratelimit-reset"), "15");
+        tokio::time::advance(Duration::from_secs(15)).await;
+        assert!(from(&stack, "10.0.0.1").await.is_ok());
+    }
 }
 
 #[tokio::test(start_paused = true)]

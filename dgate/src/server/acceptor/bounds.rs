@@ -1,27 +1,43 @@
 //! Limits the connections of listeners: in total, and for each client address.
 
+use super::idle::{Offer, Offers};
+use crate::server::report::{About, MORE_FILES, Reason};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
+use std::task::Waker;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Number of locks for the map of clients.
 const SHARDS: usize = 16;
+/// How long a waiting client gives an idle connection to close, before it asks the next one.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// A limit of open files that allows fewer connections is reported at the start, a higher one when it is nearly reached.
+const FEW: usize = 4096;
 
 /// Limits the number of connections, for all listeners and workers together.
 #[derive(Debug, Default)]
 pub(crate) struct Bounds {
     /// 0 means unlimited.
     max: AtomicUsize,
+    /// The connections that the limit of open files allows. 0 means unlimited.
+    descriptors: AtomicUsize,
+    /// The log has said that `descriptors` is below `max`.
+    warned: AtomicBool,
+    /// The limits are the settings of the proxy, and not the fixed ones of another listener.
+    of_proxy: bool,
     per_ip: AtomicU32,
     /// No connections are accepted yet.
     held: AtomicBool,
     open: AtomicUsize,
     freed: Notify,
+    offers: Arc<Offers>,
     clients: [Mutex<HashMap<IpAddr, u32>>; SHARDS],
 }
 
@@ -33,10 +49,11 @@ impl Bounds {
         bounds
     }
 
-    /// The same, but no connection is accepted before [`Self::release`].
+    /// The same for the proxy. No connection is accepted before [`Self::release`].
     pub(in crate::server) fn held(max: Option<usize>, per_ip: Option<u32>) -> Self {
         Self {
             held: true.into(),
+            of_proxy: true,
             ..Self::new(max, per_ip)
         }
     }
@@ -44,6 +61,7 @@ impl Bounds {
     /// Begins to accept connections.
     pub(in crate::server) fn release(&self) {
         self.held.store(false, SeqCst);
+        self.warn_of_descriptors(0);
         self.freed.notify_waiters();
     }
 
@@ -54,46 +72,115 @@ impl Bounds {
         self.freed.notify_waiters();
     }
 
+    /// Sets how many connections the limit of open files allows.
+    pub(in crate::server) fn share_descriptors(&self, connections: Option<usize>) {
+        self.descriptors.store(connections.unwrap_or(0), SeqCst);
+        self.freed.notify_waiters();
+    }
+
+    /// The maximum number of connections in total.
+    pub(in crate::server) fn limit(&self) -> Option<usize> {
+        self.lowest().map(|(limit, _)| limit)
+    }
+
+    fn lowest(&self) -> Option<(usize, Reason)> {
+        let (max, descriptors) = (self.max.load(SeqCst), self.descriptors.load(SeqCst));
+        if descriptors > 0 && (max == 0 || descriptors < max) {
+            return Some((descriptors, Reason::Descriptors));
+        }
+        (max > 0).then_some((max, self.or_internal(Reason::MaxConnections)))
+    }
+
+    fn or_internal(&self, reason: Reason) -> Reason {
+        match self.of_proxy {
+            true => reason,
+            false => Reason::InternalListener,
+        }
+    }
+
+    /// Says once that the limit of open files is the lower limit. That is usual, so a high one has to be near.
+    fn warn_of_descriptors(&self, open: usize) {
+        if let Some((limit, Reason::Descriptors)) = self.lowest()
+            && (limit < FEW || open >= limit / 5 * 4)
+            && !self.warned.swap(true, Relaxed)
+        {
+            tracing::warn!(
+                limit,
+                hint = MORE_FILES,
+                "the limit of open files allows fewer connections than `max_connections`"
+            );
+        }
+    }
+
     /// The number of open connections.
     pub(in crate::server) fn open(&self) -> usize {
         self.open.load(SeqCst)
     }
 
-    /// Returns a place for a connection from `ip`, or `None` if that address has too many. The total number is checked
-    /// by [`Bounds::room`] before a connection is accepted, so that clients wait in the queue.
-    pub(super) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Permit> {
+    /// Returns a place for a connection from `peer`, or `None` if that address has too many. The total number is checked
+    /// before by [`Bounds::room`], so that clients wait.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        peer: SocketAddr,
+        listen: &dyn Display,
+    ) -> Option<Permit> {
+        let ip = peer.ip().to_canonical();
         let per_ip = self.per_ip.load(Relaxed);
         if per_ip > 0 {
             let mut clients = self.shard(&ip).lock();
             let count = clients.entry(ip).or_insert(0);
             if *count >= per_ip {
+                drop(clients);
+                self.or_internal(Reason::MaxPerIp).report(About {
+                    client: Some(peer),
+                    listen: Some(listen),
+                    limit: Some(per_ip as usize),
+                    ..About::default()
+                });
                 return None;
             }
             *count += 1;
         }
-        self.open.fetch_add(1, SeqCst);
+        self.warn_of_descriptors(self.open.fetch_add(1, SeqCst) + 1);
         Some(Permit {
             bounds: self.clone(),
             ip: (per_ip > 0).then_some(ip),
         })
     }
 
-    /// Waits while the limit is reached. Several workers may check at the same time, so each can accept one connection
-    /// too many.
-    pub(super) async fn room(&self) {
-        while self.is_full() {
+    /// Waits for [`Self::release`].
+    pub(super) async fn released(&self) {
+        while self.held.load(SeqCst) {
             let mut freed = pin!(self.freed.notified());
-            // Registered before the second check, or a connection that closes in between would be missed.
             freed.as_mut().enable();
-            if self.is_full() {
+            if self.held.load(SeqCst) {
                 freed.await;
             }
         }
     }
 
-    fn is_full(&self) -> bool {
-        let max = self.max.load(SeqCst);
-        self.held.load(SeqCst) || (max > 0 && self.open.load(SeqCst) >= max)
+    /// The limit that is reached, if there is one.
+    pub(super) fn reached(&self) -> Option<(usize, Reason)> {
+        self.lowest().filter(|(limit, _)| self.open() >= *limit)
+    }
+
+    /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may check at the same
+    /// time, so each can admit one connection too many.
+    pub(super) async fn room(&self) {
+        while self.reached().is_some() {
+            let mut freed = pin!(self.freed.notified());
+            // Registered before the second check, or a connection that closes in between would be missed.
+            freed.as_mut().enable();
+            if self.reached().is_some() {
+                self.close_idle();
+                let _ = tokio::time::timeout(ASK_AGAIN, freed).await;
+            }
+        }
+    }
+
+    /// Closes the oldest idle connection, if there is one.
+    pub(super) fn close_idle(&self) {
+        self.offers.take_oldest();
     }
 
     fn shard(&self, ip: &IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
@@ -113,6 +200,13 @@ pub struct Permit {
     ip: Option<IpAddr>,
 }
 
+impl Permit {
+    /// Offers the place to new clients. `task` is woken when one needs it.
+    pub(in crate::server) fn offer(&self, task: &Waker) -> Offer {
+        self.bounds.offers.add(task)
+    }
+}
+
 impl Drop for Permit {
     fn drop(&mut self) {
         if let Some(ip) = self.ip {
@@ -126,7 +220,7 @@ impl Drop for Permit {
         }
         let before = self.bounds.open.fetch_sub(1, SeqCst);
         // Wakes all workers, because a single one may have no client waiting.
-        if before == self.bounds.max.load(SeqCst) {
+        if self.bounds.limit().is_some_and(|limit| before >= limit) {
             self.bounds.freed.notify_waiters();
         }
     }

@@ -1,8 +1,10 @@
 //! TLS handshakes. Each runs in the task of its connection and has a time limit, so a slow client delays no other one.
 
 use super::listener::Address;
+#[cfg(feature = "tls")]
+use crate::server::report::Reason;
+use dgate_core::BoxError;
 use futures_util::FutureExt;
-use std::fmt::Display;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -30,25 +32,31 @@ pub(crate) async fn secure(
 ) -> Option<Box<dyn Stream>> {
     #[cfg(feature = "tls")]
     if let Some(config) = tls {
+        let deadline = Instant::now() + timeout;
+        // A client that sends nothing, such as a TCP health check, has not begun a handshake.
+        if !matches!(timeout_at(deadline, stream.peek(&mut [0])).await, Ok(Ok(1))) {
+            return None;
+        }
         let handshake = tokio_rustls::TlsAcceptor::from(config).accept(stream);
-        let stream = handshake_until(Instant::now() + timeout, peer, handshake).await?;
-        return Some(Box::new(stream));
+        return match handshake_until(deadline, handshake).await {
+            Ok(stream) => Some(Box::new(stream)),
+            Err(error) => {
+                Reason::TlsHandshake.report_error(peer.socket_addr(), &error);
+                None
+            }
+        };
     }
     Some(Box::new(stream))
 }
 
-/// Limits the time of a handshake, and logs its failure. An `async fn` would store the large future twice.
-pub(in crate::server) fn handshake_until<T, E: Display>(
+/// Limits the time of a handshake. An `async fn` would store the large future twice.
+#[cfg_attr(not(feature = "tls"), allow(dead_code))]
+pub(in crate::server) fn handshake_until<T, E: Into<BoxError>>(
     deadline: Instant,
-    peer: &Address,
     handshake: impl Future<Output = Result<T, E>>,
-) -> impl Future<Output = Option<T>> {
-    timeout_at(deadline, handshake).map(move |result| {
-        match result {
-            Ok(Ok(done)) => return Some(done),
-            Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
-            Err(_) => tracing::debug!(%peer, "TLS handshake took too long"),
-        }
-        None
+) -> impl Future<Output = Result<T, BoxError>> {
+    timeout_at(deadline, handshake).map(|result| match result {
+        Ok(result) => result.map_err(Into::into),
+        Err(_) => Err("the handshake took too long".into()),
     })
 }

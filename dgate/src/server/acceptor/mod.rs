@@ -5,6 +5,7 @@
 
 mod bounds;
 mod handshake;
+mod idle;
 mod listener;
 mod unix;
 
@@ -12,11 +13,14 @@ pub(crate) use bounds::{Bounds, Permit};
 #[cfg(feature = "tls")]
 pub(super) use handshake::handshake_until;
 pub(crate) use handshake::{TlsConfig, secure};
+pub(super) use idle::{OFFER_UNUSED, OFFER_USED, Offer};
 pub(crate) use listener::{Address, Listener};
 pub(super) use unix::SocketFile;
 
 use super::drain::{Drain, Guard};
+use super::report::{About, Reason};
 use dgate_core::batch::as_tcp;
+use futures_util::FutureExt;
 use listener::BACKLOG;
 use socket2::{SockRef, Socket};
 use std::io;
@@ -28,6 +32,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 /// The pause after file descriptors or memory have run out. It doubles up to the maximum.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// `ENFILE` and `EMFILE`, which have the same numbers on all Unix systems and no `ErrorKind`.
+const NO_DESCRIPTOR: [i32; 2] = [23, 24];
 
 /// A new connection.
 #[derive(Debug)]
@@ -73,8 +79,7 @@ impl Listener {
         let is_wildcard = listen.socket_addr().ip().is_unspecified();
         let admit = |stream: TcpStream, peer: Option<SocketAddr>| {
             let peer = peer.unwrap_or_else(|| listen.socket_addr());
-            let Some(permit) = bounds.admit(peer.ip().to_canonical()) else {
-                tracing::debug!(%listen, %peer, "too many connections from one client");
+            let Some(permit) = bounds.admit(peer, &listen) else {
                 return;
             };
             let local = is_wildcard.then(|| stream.local_addr().ok()).flatten();
@@ -125,18 +130,42 @@ async fn accept_loop(
     };
     // The drain ends when the queue is empty.
     let hold = drain.hold();
+    // A client that is accepted before there is room for it. Only so does a full gateway know that somebody waits.
+    let mut waiting = None;
     let accepting = async {
+        bounds.released().await;
         let mut pause = PAUSE;
+        // The limit for which the clients in the queue have waited.
+        let mut full = None;
         while !drain.is_draining() {
-            bounds.room().await;
-            match socket.accept().await {
-                Ok((stream, peer)) => {
+            let accepted = match full.and_then(|_| socket.accept().now_or_never()) {
+                Some(queued) => queued,
+                None => {
+                    full = None;
+                    socket.accept().await
+                }
+            };
+            match accepted {
+                Ok(client) => {
                     pause = PAUSE;
-                    admit(stream, peer);
+                    full = bounds.reached().or(full);
+                    if let Some((limit, reason)) = full {
+                        reason.report(About {
+                            listen: Some(listen),
+                            limit: Some(limit),
+                            ..About::default()
+                        });
+                    }
+                    waiting = Some(client);
+                    bounds.room().await;
+                    if let Some((stream, peer)) = waiting.take() {
+                        admit(stream, peer);
+                    }
                 }
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
-                    tracing::warn!(%listen, %error, ?pause, "cannot accept connections");
+                    report_failure(listen, &error);
+                    bounds.close_idle();
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -147,6 +176,9 @@ async fn accept_loop(
         biased;
         () = accepting => {}
         () = hold.draining() => {}
+    }
+    if let Some((stream, peer)) = waiting {
+        admit(stream, peer);
     }
     // Closing a socket resets the connections in its queue. They are taken directly from the kernel, because the runtime
     // may not know the last ones yet. The total limit does not apply, since no other listener would accept them. One
@@ -169,6 +201,19 @@ async fn accept_loop(
         }
     }
     Ok(())
+}
+
+/// Reports an error of the listener.
+fn report_failure(listen: &Address, error: &io::Error) {
+    match error.raw_os_error() {
+        Some(code) if NO_DESCRIPTOR.contains(&code) => Reason::NoDescriptor,
+        _ => Reason::AcceptFailed,
+    }
+    .report(About {
+        listen: Some(listen),
+        error: Some(error),
+        ..About::default()
+    });
 }
 
 /// Whether the error concerns the connection in the queue, not the listener (accept(2)).

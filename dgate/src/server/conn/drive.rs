@@ -9,6 +9,7 @@ use crate::server::http2::Http2;
 use crate::server::info::HEAD_SLACK;
 use crate::server::protocol::Begin;
 use crate::server::refusal;
+use crate::server::report::Reason;
 use crate::server::state::Phase;
 use crate::server::wire::{Transport, Wire};
 use bytes::Bytes;
@@ -99,7 +100,7 @@ where
                 },
                 State::Http2(conn) => {
                     if let Err(error) = ready!(conn.poll(cx)) {
-                        tracing::debug!(peer = %self.info.peer, %error, "http/2 connection failed");
+                        self.report_http2(&error);
                     }
                     return Poll::Ready(());
                 }
@@ -170,7 +171,7 @@ where
             (Ok(true), State::Direct { exchange, .. }) => *exchange = None,
             (Ok(_), _) => self.close(),
             (Err(error), _) => {
-                tracing::debug!(peer = %self.info.peer, %error, "connection failed");
+                self.report_failure(&error);
                 self.state = State::Over;
             }
         }
@@ -236,11 +237,39 @@ where
             );
         } else if let Err(error) = result {
             // The response or the client broke off, so nothing can be sent any more.
-            tracing::debug!(peer = %self.info.peer, %error, "connection failed");
+            let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
+            match cause.filter(|_| !error.is_user()) {
+                Some(cause) => self.report_failure(cause),
+                None => tracing::debug!(%error, "connection failed"),
+            }
         } else {
             // The end of a response may wait for room, also when the client sends no more.
             let linger = !wire.is_eof() && !self.info.state.has_read_body();
             self.close_with(wire, Bytes::new(), linger);
+        }
+    }
+
+    /// A client that leaves is normal, and a failed response has a record of its own.
+    #[cold]
+    fn report_failure(&self, error: &io::Error) {
+        match error.kind() {
+            io::ErrorKind::TimedOut => Reason::Unreachable.report_error(self.info.peer, error),
+            _ => tracing::debug!(client = %self.info.peer.ip(), %error, "connection failed"),
+        }
+    }
+
+    #[cold]
+    fn report_http2(&self, error: &h2::Error) {
+        let peer = self.info.peer;
+        match (error.get_io(), error.reason()) {
+            (Some(error), _) => self.report_failure(error),
+            _ if !error.is_library() => {
+                tracing::debug!(client = %peer.ip(), %error, "http/2 connection failed");
+            }
+            (_, Some(h2::Reason::ENHANCE_YOUR_CALM)) => {
+                Reason::Http2Flood.report_error(peer, error)
+            }
+            _ => Reason::Http2Protocol.report_error(peer, error),
         }
     }
 
@@ -259,7 +288,7 @@ where
     fn refusal(&self, calls: &Calls<H>, status: StatusCode, head: &[u8]) -> Bytes {
         refusal::whole(
             status,
-            &calls.handler.refusal(status),
+            &calls.handler.refuse_head(&self.info, head, status),
             head.starts_with(b"HEAD "),
             calls.handler.header_case(),
         )
@@ -291,7 +320,11 @@ where
     pub(super) fn time_out_head(&mut self) {
         match mem::replace(&mut self.state, State::Over) {
             // A part of an HTTP/2 preface has no response.
-            State::Direct { wire, .. } => self.close_with(wire, Bytes::new(), false),
+            State::Direct { wire, .. } => {
+                let error = "the preface did not end within `header_timeout`";
+                Reason::Http2Protocol.report_error(self.info.peer, &error);
+                self.close_with(wire, Bytes::new(), false);
+            }
             State::Hyper(conn) => {
                 let Some(parts) = conn.into_parts() else {
                     return;

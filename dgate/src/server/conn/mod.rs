@@ -11,7 +11,8 @@
 //! serves all other HTTP/1 requests.
 //!
 //! `drive.rs` has the protocols and the changes between these states, `timers.rs` the limits on time,
-//! `linger.rs` the end of HTTP/1, and `hang_up.rs` the clients that close their sending side.
+//! `linger.rs` the end of HTTP/1, `hang_up.rs` the clients that close their sending side, and `spare.rs` the idle
+//! connections that make room in a full gateway.
 //!
 //! [`serve`] returns the future. Spawn it as a task of its own, because the timer and the drain keep the waker of the
 //! first poll.
@@ -19,17 +20,20 @@
 mod drive;
 mod hang_up;
 mod linger;
+mod spare;
 mod timers;
 
 #[cfg(feature = "tls")]
 pub(super) use timers::DRAIN_GRACE;
 
+use super::acceptor::Offer;
 use super::call::Calls;
 use super::direct::Direct;
 use super::drain::{Guard, Level};
 use super::handler::Handler;
 use super::http2::Http2;
 use super::info::{ConnInfo, ConnLimits};
+use super::report::Reason;
 use super::wire::{Transport, Wire};
 use hang_up::HangUp;
 use hyper::server::conn::http1;
@@ -90,6 +94,9 @@ where
             tick,
             requests: 0,
             progress: 0,
+            idle_since: None,
+            idle_after: 0,
+            offer: None,
         },
         begun: false,
         sleep: sleep_until(now + tick),
@@ -141,6 +148,9 @@ where
             if core.drive(cx).is_ready() {
                 return Poll::Ready(());
             }
+            if core.offer.is_some() && core.honour_offer() {
+                continue;
+            }
             if core.info.state.has_hung_up() && core.hang_up.is_none() {
                 let now = Instant::now();
                 core.hang_up = Some(Box::new(HangUp::new(&core.info.state, now)));
@@ -155,8 +165,10 @@ where
                 return Poll::Pending;
             }
             let now = Instant::now();
+            let next = core.on_timer(now);
+            let next = core.offer_place(now, next, cx.waker());
             // A millisecond is the timer's resolution, and keeps this loop from spinning.
-            let next = core.on_timer(now).max(now + Duration::from_millis(1));
+            let next = next.max(now + Duration::from_millis(1));
             arm(this.sleep.as_mut(), Some(next), cx);
         }
     }
@@ -198,6 +210,10 @@ struct Core<S, H: Handler> {
     /// The counters at the last tick.
     requests: u32,
     progress: u32,
+    /// The first tick that found the connection idle, and the number of requests then.
+    idle_since: Option<Instant>,
+    idle_after: u32,
+    offer: Option<Offer>,
 }
 
 type Hyper<S, H> = http1::UpgradeableConnection<TokioIo<Wire<S>>, Calls<H>>;
@@ -218,6 +234,10 @@ enum State<S, H: Handler> {
 
 impl<S, H: Handler> Drop for Core<S, H> {
     fn drop(&mut self) {
+        // The runtime drops a task while its panic unwinds.
+        if std::thread::panicking() {
+            Reason::Panic.report_for(self.info.peer);
+        }
         self.info.state.rest().close();
     }
 }

@@ -5,6 +5,7 @@
 
 use super::{Core, Handler, State};
 use crate::server::info::ConnLimits;
+use crate::server::report::Reason;
 use crate::server::state::Phase;
 use crate::server::wire::Transport;
 use std::mem;
@@ -67,7 +68,8 @@ where
                 if closing.has_moved() {
                     self.quiet_since = None;
                 }
-                let ends = if closing.is_sent() {
+                let is_sent = closing.is_sent();
+                let ends = if is_sent {
                     let closes = *self.closes.get_or_insert(now + LINGER);
                     let since = *self.quiet_since.get_or_insert(now);
                     closes.min(since + LINGER_PAUSE)
@@ -76,6 +78,9 @@ where
                     self.idle_until(now, now)
                 };
                 if now >= ends {
+                    if !is_sent {
+                        Reason::Unread.report_for(self.info.peer);
+                    }
                     self.state = State::Over;
                 }
                 ends.min(now + LINGER_PAUSE)
@@ -128,6 +133,10 @@ where
                     let unread = self.idle_until(now, last);
                     let pause = now - self.quiet_since.unwrap_or(now);
                     if now >= unread || (!blocked && max_pause.is_some_and(|most| pause >= most)) {
+                        match blocked {
+                            true => Reason::Unread.report_for(self.info.peer),
+                            false => Reason::HalfClosed.report_for(self.info.peer),
+                        }
                         self.state = State::Over;
                     }
                 } else {
@@ -149,6 +158,9 @@ where
             self.quiet_since = None;
         } else if self.leaving && silent && (!unsent || now >= self.idle_until(now, now)) {
             // The client neither acknowledged the shutdown nor closed the connection.
+            if unsent {
+                Reason::Unread.report_for(self.info.peer);
+            }
             self.state = State::Over;
         } else if now >= self.idle_until(now, now) {
             self.leave_http2();

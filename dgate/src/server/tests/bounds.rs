@@ -85,9 +85,8 @@ async fn dropping_an_acceptor_drains_its_connections() {
 #[cfg(feature = "tls")]
 #[tokio::test(start_paused = true)]
 async fn a_stalled_handshake_times_out() {
-    let peer = Address::Tcp("127.0.0.1:1".parse().unwrap());
     let stalled = std::future::pending::<std::io::Result<()>>();
     let deadline = tokio::time::Instant::now() + BOUND;
-    let handshake = crate::server::acceptor::handshake_until(deadline, &peer, stalled);
-    assert_eq!(handshake.await, None);
+    let handshake = crate::server::acceptor::handshake_until(deadline, stalled);
+    assert!(handshake.await.is_err());
 }

@@ -3,11 +3,12 @@
 
 mod subject;
 
-use super::acceptor::{Accepted, handshake_until};
+use super::acceptor::{Accepted, OFFER_UNUSED, Permit, handshake_until};
 use super::conn::{DRAIN_GRACE, serve};
 use super::drain::Guard;
 use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, TlsInfo};
+use super::report::{About, Reason};
 use super::{Host, refusal};
 use crate::snapshot::certificates::{Handshake, Served, TlsError};
 use arc_swap::ArcSwapOption;
@@ -17,8 +18,11 @@ use dgate_core::exchange::ClientCert;
 use rustls::ProtocolVersion;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
+use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -129,12 +133,13 @@ pub(super) fn accept<H: Host>(
         let (peer, local, permit) = (accepted.peer, accepted.local, accepted.permit);
         let (stream, guard) = (accepted.stream, accepted.guard);
         let deadline = Instant::now() + HANDSHAKE;
-        let Ok(Some(first)) = timeout_at(deadline, first_byte(&stream, &guard)).await else {
+        let first = first_byte(&stream, &guard, &permit, peer.socket_addr());
+        let Ok(Some(first)) = timeout_at(deadline, first).await else {
             return;
         };
         // A method begins with a letter, and a TLS record does not.
         if first.is_ascii_alphabetic() {
-            tracing::debug!(%peer, "plain HTTP on a TLS listener");
+            Reason::TlsHandshake.report_error(peer.socket_addr(), &"plain HTTP on a TLS listener");
             let info = ConnInfo::of(&peer, &local, None, permit);
             let response = refusal::needs_tls(handler.header_case());
             let connection = serve(BatchedStream::new(stream), info, limits, handler, guard);
@@ -142,39 +147,70 @@ pub(super) fn accept<H: Host>(
             return;
         }
         let stream = BatchedStream::new(stream);
-        let Some((stream, tls)) =
-            handshake_until(deadline, &peer, handshake(stream, &tls, &host)).await
-        else {
-            return;
-        };
+        let mut name = None;
+        let (stream, tls) =
+            match handshake_until(deadline, handshake(stream, &tls, &host, &mut name)).await {
+                Ok(Some(done)) => done,
+                Ok(None) => return,
+                Err(error) => {
+                    return Reason::TlsHandshake.report(About {
+                        client: Some(peer.socket_addr()),
+                        listen: Some(&local),
+                        server_name: name.as_deref(),
+                        error: Some(&error),
+                        ..About::default()
+                    });
+                }
+            };
+        drop(name);
         let info = ConnInfo::of(&peer, &local, Some(tls), permit);
         serve(stream, info, limits, handler, guard).await;
     });
 }
 
-/// Waits for the first byte, and leaves it unread. `None` if the client closes, or stays silent during a drain, as the
-/// spare connections of browsers do.
-async fn first_byte(stream: &TcpStream, guard: &Guard) -> Option<u8> {
+/// Waits for the first byte, and leaves it unread. `None` if the client closes, as a TCP health check does, or stays
+/// silent during a drain or in a full gateway, as the spare connections of browsers do.
+async fn first_byte(
+    stream: &TcpStream,
+    guard: &Guard,
+    permit: &Permit,
+    peer: SocketAddr,
+) -> Option<u8> {
     let mut first = [0];
     let drained = async {
         guard.draining().await;
         sleep(DRAIN_GRACE).await;
     };
+    let needed = async {
+        // Boxed, because the task keeps its size for the whole connection.
+        Box::pin(sleep(OFFER_UNUSED)).await;
+        let offer = poll_fn(|cx| Poll::Ready(permit.offer(cx.waker()))).await;
+        poll_fn(|_| match offer.is_taken() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
+        Reason::Full.report_for(peer);
+    };
     let read = tokio::select! {
         biased;
         read = stream.peek(&mut first) => read.ok()?,
         () = drained => 0,
+        () = needed => 0,
     };
     (read > 0).then_some(first[0])
 }
 
+/// Stores the name that the client asks for in `asked`. `None` after the challenge of a certificate authority.
 async fn handshake(
     stream: BatchedStream,
     tls: &Tls,
     host: &impl Host,
-) -> Result<(TlsStream<BatchedStream>, TlsInfo), BoxError> {
+    asked: &mut Option<String>,
+) -> Result<Option<(TlsStream<BatchedStream>, TlsInfo)>, BoxError> {
     let mut started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let hello = started.client_hello();
+    *asked = hello.server_name().map(str::to_owned);
     let name = hello.server_name().unwrap_or_default();
     let protocol = hello.alpn().and_then(|mut all| all.next());
     let challenge = protocol.and_then(|protocol| host.challenge(name, protocol));
@@ -201,8 +237,8 @@ async fn handshake(
     let mut stream = started.into_stream(chosen.config).await?;
     // This handshake has not asked for a client certificate, so no request may follow.
     if is_challenge {
-        stream.shutdown().await?;
-        return Err("it was the challenge of a certificate authority".into());
+        let _ = stream.shutdown().await;
+        return Ok(None);
     }
     let session = stream.get_ref().1;
     let version = if session.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
@@ -220,7 +256,7 @@ async fn handshake(
     if chosen.client_auth.is_some() || shown.is_some() {
         info = info.with_client_auth(chosen.client_auth, shown.map(client_cert));
     }
-    Ok((stream, info))
+    Ok(Some((stream, info)))
 }
 
 /// The data of a verified client certificate for hooks.

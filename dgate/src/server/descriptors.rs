@@ -1,0 +1,74 @@
+//! The limit of open files, and the share of it that client connections may take.
+//!
+//! The rest is for upstreams, health checks, storage and the Admin API, which must also work while the proxy is full.
+
+/// The highest soft limit that the gateway sets. Containers often have a hard limit of 2³⁰, and child processes such as
+/// `dns_hook` inherit the limit. Some of them close every possible descriptor, which then takes minutes.
+#[cfg(feature = "cli")]
+const HIGHEST: u64 = 1 << 20;
+/// `OPEN_MAX` of macOS, which may reject a higher limit although its hard limit is "unlimited".
+#[cfg(feature = "cli")]
+const OPEN_MAX: u64 = 10_240;
+/// Descriptors of the process itself: standard streams, storage, the Admin API and its clients.
+const OF_PROCESS: usize = 32;
+/// Descriptors of a worker: its runtime and its listeners.
+const OF_WORKER: usize = 8;
+/// Up to this number, each client connection has a descriptor for its upstream. Of more clients, most are idle.
+const PAIRED: usize = 4096;
+
+/// Raises the soft limit of open files to the hard one. Call it before a server starts.
+#[cfg(feature = "cli")]
+pub(crate) fn raise_descriptor_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let mut wanted = maximum.map_or(HIGHEST, |hard| hard.min(HIGHEST));
+    while current.is_some_and(|soft| soft < wanted) {
+        let current = Some(wanted);
+        if setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok() {
+            return;
+        }
+        // If all attempts fail, the server reports the low limit.
+        wanted = match wanted / 2 {
+            half if wanted > OPEN_MAX => half.max(OPEN_MAX),
+            half => half,
+        };
+    }
+}
+
+/// The soft limit, if there is one.
+#[cfg(feature = "cli")]
+fn limit() -> Option<usize> {
+    let soft = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
+    usize::try_from(soft).ok()
+}
+
+/// A program without the command line manages its descriptors itself.
+#[cfg(not(feature = "cli"))]
+fn limit() -> Option<usize> {
+    None
+}
+
+/// The number of client connections that the current limit allows.
+pub(super) fn for_clients(workers: usize) -> Option<usize> {
+    limit().map(|limit| share(limit, workers))
+}
+
+fn share(limit: usize, workers: usize) -> usize {
+    let own = OF_PROCESS + OF_WORKER * workers;
+    let free = limit.saturating_sub(own).max(limit / 4);
+    (free - (free / 2).min(PAIRED).max(free / 4)).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::share;
+
+    #[test]
+    fn clients_get_between_half_and_three_quarters() {
+        assert_eq!(share(1024, 4), 480);
+        assert_eq!(share(65_536, 4), 49_104);
+        assert_eq!(share(256, 64), 32);
+        assert_eq!(share(0, 1), 1);
+    }
+}

@@ -1,0 +1,165 @@
+//! Counts the connections and HTTP/2 streams that the gateway refuses or cuts, and logs them at a bounded rate.
+//!
+//! Each reason has a rate of its own, so that a flood of one does not hide another. The field `suppressed` is the number of
+//! records that were left out before this one.
+
+use dgate_core::layer::trace::rate::Rate;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+
+const REFUSED: &str = "dgate_connections_refused_total";
+const CLOSED: &str = "dgate_connections_closed_total";
+const RESET: &str = "dgate_http2_streams_reset_total";
+
+/// Records per second for a limit of the whole gateway. They all say the same.
+const OF_GATEWAY: u32 = 1;
+/// Records per second for something that concerns one client or listener.
+const OF_CLIENT: u32 = 5;
+
+/// Why a connection or stream is refused or cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code))]
+pub(super) enum Reason {
+    MaxConnections,
+    Descriptors,
+    /// `accept` has failed for lack of descriptors.
+    NoDescriptor,
+    AcceptFailed,
+    /// The fixed limit of the listener for the Admin API or the cluster.
+    InternalListener,
+    MaxPerIp,
+    TlsHandshake,
+    /// An idle connection makes room for a new one.
+    Full,
+    Unread,
+    Unreachable,
+    HalfClosed,
+    Http2Protocol,
+    Http2Flood,
+    Panic,
+    MaxStreams,
+    StreamHeaders,
+    StreamProtocol,
+    StreamUnread,
+    StreamPanic,
+}
+
+/// How a [`Reason`] is reported.
+struct Entry {
+    reason: Reason,
+    metric: &'static str,
+    label: &'static str,
+    message: &'static str,
+    hint: Option<&'static str>,
+    rate: Rate,
+}
+
+/// What to do about a limit of open files that is too low.
+pub(super) const MORE_FILES: &str =
+    "raise the hard limit of open files: `LimitNOFILE` in systemd, `--ulimit nofile` in Docker";
+
+#[rustfmt::skip]
+static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
+    use Reason::*;
+    let entry = |reason, metric, label, per_second, message, hint| {
+        Entry { reason, metric, label, message, hint, rate: Rate::new(per_second) }
+    };
+    let raise = Some("raise `proxy.limits.max_connections`, or add a gateway");
+    vec![
+        entry(MaxConnections, REFUSED, "max_connections", OF_GATEWAY, "too many connections: new clients wait", raise),
+        entry(Descriptors, REFUSED, "descriptors", OF_GATEWAY, "too few file descriptors: new clients wait", Some(MORE_FILES)),
+        entry(NoDescriptor, REFUSED, "descriptors", OF_CLIENT, "cannot accept connections", Some(MORE_FILES)),
+        entry(AcceptFailed, REFUSED, "accept_failed", OF_GATEWAY, "cannot accept connections", None),
+        entry(InternalListener, REFUSED, "internal_listener", OF_GATEWAY, "too many connections to the Admin API or the cluster port", None),
+        entry(MaxPerIp, REFUSED, "max_connections_per_ip", OF_CLIENT, "too many connections from one client", None),
+        entry(TlsHandshake, REFUSED, "tls_handshake", OF_CLIENT, "TLS handshake failed", None),
+        entry(Full, CLOSED, "full", OF_GATEWAY, "closed an idle connection to make room for a new one", None),
+        entry(Unread, CLOSED, "unread", OF_CLIENT, "closed a connection whose client does not read", None),
+        entry(Unreachable, CLOSED, "unreachable", OF_CLIENT, "closed a connection whose client is unreachable", None),
+        entry(HalfClosed, CLOSED, "half_closed", OF_CLIENT, "closed a half-closed connection whose response has paused", None),
+        entry(Http2Protocol, CLOSED, "http2_protocol", OF_CLIENT, "closed an HTTP/2 connection after a protocol error", None),
+        entry(Http2Flood, CLOSED, "http2_flood", OF_CLIENT, "closed an HTTP/2 connection that sends too many frames", None),
+        entry(Panic, CLOSED, "panic", OF_CLIENT, "closed a connection after a panic", None),
+        entry(MaxStreams, RESET, "max_http2_streams", OF_CLIENT, "refused an HTTP/2 stream", Some("raise `proxy.limits.max_http2_streams`")),
+        entry(StreamHeaders, RESET, "headers_too_large", OF_CLIENT, "refused an HTTP/2 stream with status 431", Some("raise `proxy.limits.max_header_bytes`")),
+        entry(StreamProtocol, RESET, "protocol", OF_CLIENT, "reset an HTTP/2 stream after a protocol error", None),
+        entry(StreamUnread, RESET, "unread", OF_CLIENT, "reset an HTTP/2 stream whose client does not read", None),
+        entry(StreamPanic, RESET, "panic", OF_CLIENT, "reset an HTTP/2 stream after a panic", None),
+    ]
+});
+
+/// The fields of a record.
+#[derive(Clone, Copy, Default)]
+pub(super) struct About<'a> {
+    pub(super) client: Option<SocketAddr>,
+    pub(super) listen: Option<&'a dyn Display>,
+    pub(super) server_name: Option<&'a str>,
+    pub(super) limit: Option<usize>,
+    pub(super) error: Option<&'a dyn Display>,
+}
+
+impl Reason {
+    /// Reports one case, of which only the client is known.
+    #[cold]
+    pub(super) fn report_for(self, client: SocketAddr) {
+        self.report(About {
+            client: Some(client),
+            ..About::default()
+        });
+    }
+
+    /// Reports one case with its cause.
+    #[cold]
+    pub(super) fn report_error(self, client: SocketAddr, error: &dyn Display) {
+        self.report(About {
+            client: Some(client),
+            error: Some(error),
+            ..About::default()
+        });
+    }
+
+    /// Reports one case.
+    #[cold]
+    pub(super) fn report(self, about: About<'_>) {
+        let Some(entry) = ENTRIES.iter().find(|entry| entry.reason == self) else {
+            return;
+        };
+        metrics::counter!(entry.metric, "reason" => entry.label).increment(1);
+        let Some(suppressed) = entry.rate.admit() else {
+            return;
+        };
+        let client = about.client.map(|client| client.ip().to_canonical());
+        macro_rules! record {
+            ($level:ident) => {
+                tracing::$level!(
+                    listen = about.listen.map(tracing::field::display),
+                    reason = entry.label,
+                    client = client.map(tracing::field::display),
+                    server_name = about.server_name,
+                    limit = about.limit,
+                    error = about.error.map(tracing::field::display),
+                    hint = entry.hint,
+                    suppressed = (suppressed > 0).then_some(suppressed),
+                    "{}",
+                    entry.message
+                )
+            };
+        }
+        match self {
+            Self::Panic | Self::StreamPanic => record!(error),
+            // Clients that leave are normal.
+            Self::Unreachable | Self::HalfClosed => record!(info),
+            _ => record!(warn),
+        }
+    }
+}
+
+/// Creates all counters at 0, because Prometheus sees no increase in a counter that appears with its first case.
+pub(super) fn publish() {
+    metrics::describe_counter!(CLOSED, "Client connections that the gateway has cut.");
+    metrics::describe_counter!(RESET, "HTTP/2 streams that the gateway has refused or cut.");
+    for entry in ENTRIES.iter() {
+        metrics::counter!(entry.metric, "reason" => entry.label).increment(0);
+    }
+}

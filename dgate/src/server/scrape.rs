@@ -1,0 +1,39 @@
+//! The metrics of connections and workers that are read at a scrape, for all servers of the process.
+
+use super::acceptor::Bounds;
+use super::report;
+use super::watchdog::Workers;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+
+static SERVERS: Mutex<Vec<(Weak<Bounds>, Weak<Workers>)>> = Mutex::new(Vec::new());
+
+/// Includes a server in the metrics until it has ended.
+pub(super) fn include(bounds: &Arc<Bounds>, workers: &Arc<Workers>) {
+    let mut servers = SERVERS.lock();
+    servers.retain(|(bounds, _)| bounds.strong_count() > 0);
+    servers.push((Arc::downgrade(bounds), Arc::downgrade(workers)));
+}
+
+/// Sets the metrics.
+#[cfg_attr(not(feature = "admin"), allow(dead_code))]
+pub(crate) fn publish_metrics() {
+    const LIMIT: &str = "dgate_connections_limit";
+    report::publish();
+    let (mut open, mut limit) = (0, 0.0);
+    for (bounds, workers) in SERVERS.lock().iter() {
+        if let (Some(bounds), Some(workers)) = (bounds.upgrade(), workers.upgrade()) {
+            open += bounds.open();
+            limit += bounds.limit().map_or(f64::INFINITY, |limit| limit as f64);
+            workers.publish();
+        }
+    }
+    metrics::gauge!("dgate_connections").set(open as f64);
+    metrics::describe_gauge!(
+        LIMIT,
+        "Client connections that max_connections and the limit of open files allow."
+    );
+    if limit.is_finite() {
+        metrics::gauge!(LIMIT).set(limit);
+    }
+}
