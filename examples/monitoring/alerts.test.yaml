@@ -184,8 +184,6 @@ tests:
         values: 0x9 1x10
       - series: dgate_module_errors_total{job="dgate", instance="a", namespace="shop", module="job", hook="scheduled"}
         values: 0x9 1x10
-      - series: dgate_module_limit_exceeded_total{job="dgate", instance="a", namespace="shop", module="slow", limit="cpu"}
-        values: 0+1x20
     alert_rule_test:
       - { eval_time: 1m, alertname: DGateModuleFails, exp_alerts: [] }
       - eval_time: 9m
@@ -195,8 +193,6 @@ tests:
             exp_annotations: { summary: "The module shop/often fails" }
           - exp_labels: { severity: warning, job: dgate, namespace: shop, module: job }
             exp_annotations: { summary: "The module shop/job fails" }
-          - exp_labels: { severity: warning, job: dgate, namespace: shop, module: slow }
-            exp_annotations: { summary: "The module shop/slow fails" }
 
   - name: a gateway that stays away alerts, but a restart and another program do not
     interval: 30s
@@ -310,6 +306,8 @@ tests:
         values: 0+5x20
       - series: dgate_connections_refused_total{job="dgate", instance="c", reason="max_connections_per_ip"}
         values: 0+5x20
+      - series: dgate_connections_closed_total{job="dgate", instance="d", reason="full"}
+        values: 0+5x20
     alert_rule_test:
       - { eval_time: 1m, alertname: DGateDescriptors, exp_alerts: [] }
       - eval_time: 5m
@@ -319,6 +317,8 @@ tests:
             exp_annotations: { summary: "a runs out of file descriptors or connections" }
           - exp_labels: { severity: critical, job: dgate, instance: b }
             exp_annotations: { summary: "b runs out of file descriptors or connections" }
+          - exp_labels: { severity: critical, job: dgate, instance: d }
+            exp_annotations: { summary: "d runs out of file descriptors or connections" }
 
   - name: a slow disk alerts, but a fast one and rare writes do not
     interval: 30s

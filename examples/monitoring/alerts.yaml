@@ -65,8 +65,6 @@ groups:
         expr: |
           sum by (job, namespace, module) (increase(dgate_module_errors_total[5m])) >= 3
           or
-          sum by (job, namespace, module) (increase(dgate_module_limit_exceeded_total[5m])) >= 3
-          or
           sum by (job, namespace, module) (increase(dgate_module_errors_total{hook="scheduled"}[15m])) > 0
         for: 2m
         labels: { severity: warning }
@@ -128,12 +126,14 @@ groups:
           summary: "{{ $labels.instance }} has refused its configuration file, and runs the previous one"
 
       # Other programs have the same `process_` metrics. The gateway keeps descriptors free for upstreams, so it can
-      # refuse clients before the ratio is reached.
+      # refuse clients, or close idle ones, before the ratio is reached.
       - alert: DGateDescriptors
         expr: |
           process_open_fds / process_max_fds > 0.8 and on (job, instance) dgate_build_info
           or
           sum without (reason) (increase(dgate_connections_refused_total{reason=~"descriptors|max_connections"}[5m])) > 0
+          or
+          sum without (reason) (increase(dgate_connections_closed_total{reason="full"}[5m])) > 0
         for: 2m
         labels: { severity: critical }
         annotations:

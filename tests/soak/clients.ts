@@ -114,7 +114,11 @@ export function clients(gateway: Gateway): Activity[] {
   ];
 }
 
-/** Fills the buffer of recent log lines, which the steady traffic would take minutes to do. */
-export async function fillLog(gateway: Gateway): Promise<void> {
-  for (let n = 0; n < 110; n++) await expectStatus([200], send(`${gateway.http}/function/log`));
+/** Fills the cache and the buffers of recent log lines, which the steady traffic can take minutes to do. */
+export async function fillBuffers(gateway: Gateway): Promise<void> {
+  const repeat = async (times: number, path: (n: number) => string) => {
+    for (let n = 0; n < times; n++) await expectStatus([200], send(gateway.http + path(n)));
+  };
+  await repeat(110, () => "/function/log");
+  await Promise.all(Array.from({ length: 10 }, (_, client) => repeat(500, (n) => `/cached/${client}-${n % 50}`)));
 }

@@ -9,7 +9,7 @@ import { join, resolve } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { type Outcome, repeat } from "./activity.ts";
 import { changes } from "./changes.ts";
-import { clients, fillLog } from "./clients.ts";
+import { clients, fillBuffers } from "./clients.ts";
 import { Gateway } from "./gateway.ts";
 import { judge, MEASURES, median } from "./growth.ts";
 import { startUpstream } from "./upstream.ts";
@@ -72,7 +72,7 @@ async function soak(binary: string, minutes: number): Promise<boolean> {
     rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
   });
   await gateway.ready;
-  await fillLog(gateway);
+  await fillBuffers(gateway);
   const end = new AbortController();
   const activities = [...clients(gateway), ...changes(gateway)].map((activity) => repeat(activity, end.signal));
   const samples = await watch(gateway, minutes);
