@@ -69,7 +69,7 @@ async fn content(process: &Process) -> Vec<String> {
     let mut all = Vec::new();
     for path in [
         "document?namespace=default&collection=col&limit=100",
-        "revisions",
+        "revision",
         "route",
     ] {
         let path = format!("/api/v1/{path}");
