@@ -23,19 +23,20 @@ use tokio::task::JoinHandle;
 
 const PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// A running status listener. Dropping it closes the listener.
+/// The status endpoints. Dropping them closes the listener.
+#[derive(Default)]
 pub(crate) struct StatusListener {
     /// Empty until the gateway has started.
     shared: Arc<OnceLock<Shared>>,
-    task: JoinHandle<()>,
+    task: Option<JoinHandle<()>>,
     open: watch::Sender<()>,
 }
 
 impl StatusListener {
     /// Begins to answer. The gateway is alive and not ready until [`Self::report`].
-    pub(crate) fn start(listener: Listener) -> Self {
+    pub(crate) fn listen(&mut self, listener: Listener) {
         tracing::info!(address = %listener.address(), "status endpoints listen");
-        let shared = Arc::new(OnceLock::new());
+        let shared = &self.shared;
         let mut router = Router::new();
         for operation in endpoints::operations() {
             if PATHS.contains(&operation.path) {
@@ -49,11 +50,11 @@ impl StatusListener {
         let detail =
             "this address serves only /healthz, /readyz and /metrics (admin.status_listen)";
         let router = router.fallback(move || async move { Refusal::not_found(detail) });
-        Self {
-            shared,
-            task: tokio::spawn(listener::serve(listener, Arc::default(), router)),
-            open: watch::channel(()).0,
-        }
+        self.task = Some(tokio::spawn(listener::serve(
+            listener,
+            Arc::default(),
+            router,
+        )));
     }
 
     /// Reports the state of this gateway from now on.
@@ -80,14 +81,18 @@ impl StatusListener {
 
     /// Closes the listener, and waits until its port is free.
     pub(crate) async fn end(mut self) {
-        self.task.abort();
-        let _ = (&mut self.task).await;
+        if let Some(task) = self.task.take() {
+            task.abort();
+            let _ = task.await;
+        }
     }
 }
 
 impl Drop for StatusListener {
     fn drop(&mut self) {
-        self.task.abort();
+        if let Some(task) = &self.task {
+            task.abort();
+        }
     }
 }
 

@@ -159,10 +159,14 @@ impl Builder {
         let mut inherited = Inherited::of_process();
         // The previous process may still use the port. This one must not answer in its place, and tries again later.
         let status_address = config.admin.status_listen.map(|a| Address::Tcp(a.get()));
-        let status_listener = (status_address.as_ref())
+        let mut status_listener = status_address.as_ref().map(|_| StatusListener::default());
+        let early = (status_address.as_ref())
             .filter(|address| inherited.unused().all(|other| other != *address))
-            .and_then(|address| Listener::bind(address).ok())
-            .map(StatusListener::start);
+            .and_then(|address| Listener::bind(address).ok());
+        let status_address = status_address.filter(|_| early.is_none());
+        if let (Some(endpoints), Some(listener)) = (&mut status_listener, early) {
+            endpoints.listen(listener);
+        }
         // Opening the storage may wait for another process. Signals still work in the meantime.
         let gateway = tokio::select! {
             built = self.loaded(loaded).build_in_thread() => built?,
@@ -193,18 +197,13 @@ impl Builder {
         // Everything that can fail runs before the first connection is accepted.
         let mut listen = listeners(&config, &base, source.as_deref())?;
         listen.extend(own_listeners);
-        let status_listener = match (status_listener, &status_address) {
-            (None, Some(address)) => {
-                let listener = inherited
-                    .take(address)
-                    .unwrap_or_else(|| Listener::bind(address));
-                let what = format!("admin.status_listen on {address}");
-                Some(StatusListener::start(
-                    listener.map_err(StartError::io(what))?,
-                ))
-            }
-            (open, _) => open,
-        };
+        let late = status_address.map(|address| {
+            let listener = inherited
+                .take(&address)
+                .unwrap_or_else(|| Listener::bind(&address));
+            listener.map_err(StartError::io(format!("admin.status_listen on {address}")))
+        });
+        let late = late.transpose()?;
         let admin = own_admin.or_else(|| {
             let address = config.admin.listen.get()?;
             Some(Admin::configured(
@@ -253,8 +252,12 @@ impl Builder {
             ),
             None => None,
         };
-        if let Some(listener) = &status_listener {
-            listener.report(&gateway, status.clone(), lines)?;
+        if let Some(endpoints) = &mut status_listener {
+            endpoints.report(&gateway, status.clone(), lines)?;
+            // Only now, so that probes that have waited for the next process get no 503.
+            if let Some(listener) = late {
+                endpoints.listen(listener);
+            }
         }
         let _expiries = super::expiry::watch(gateway.clone());
         let reloads = ReloadSocket::open();
