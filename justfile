@@ -81,6 +81,11 @@ docs: rustdoc
     @if command -v mdbook >/dev/null; then mdbook build docs; \
     else echo "the book is not built: mdbook is not installed (cargo install mdbook --locked)"; fi
 
+# Builds target/debug/dgate. The examples give it the features of the tests, so that both share their libraries.
+[private]
+binary:
+    cargo build --locked --workspace --bins --examples
+
 # Check the formatting
 [group('verify')]
 check-fmt:
@@ -157,7 +162,7 @@ doctest:
 # Test the training traffic, the packages, `cargo install` and the program in the README with an unoptimized build
 [group('verify')]
 install:
-    cargo build --locked -p dgate --bin dgate
+    @just binary
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
@@ -165,7 +170,7 @@ install:
 # Check the TypeScript, and run the tests of the module API, of packages, of logins and of HTTP caches
 [group('verify')]
 node:
-    cargo build --locked -p dgate --bin dgate
+    @just binary
     npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
@@ -177,5 +182,5 @@ node:
 # Run all tests with the limits of CI
 [group('verify')]
 nextest:
-    cargo build --locked -p dgate --bin dgate
+    @just binary
     cargo nextest run --workspace --locked --profile ci --no-fail-fast

@@ -3,7 +3,6 @@
 
 #[test]
 fn reports_errors_in_plugins() {
-    let programs = trybuild::TestCases::new();
-    programs.compile_fail("tests/errors/*.rs");
-    programs.pass("tests/right/*.rs");
+    // A program that must compile belongs in `shapes.rs`. Here, it would make cargo build all dependencies again.
+    trybuild::TestCases::new().compile_fail("tests/errors/*.rs");
 }

@@ -1,5 +1,7 @@
 //! Hooks may be `async fn`s or functions that return a future. rustc checks methods with other names.
-use dgate_core::{BoxError, Exchange, Flow, Guard, HookSet, Plugin, Request, Response, Setup, plugin};
+use dgate_core::{
+    BoxError, Exchange, Flow, Guard, HookSet, Plugin, Request, Response, Setup, plugin,
+};
 
 struct Tag;
 
@@ -13,7 +15,11 @@ impl Plugin for Tag {
     async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
         Ok(req)
     }
-    fn response_modifier(&self, _: &Exchange, res: Response) -> impl Future<Output = Flow<Response>> + Send {
+    fn response_modifier(
+        &self,
+        _: &Exchange,
+        res: Response,
+    ) -> impl Future<Output = Flow<Response>> + Send {
         std::future::ready(Ok(res))
     }
 }
@@ -32,7 +38,12 @@ impl Plugin for Guarding {
     }
 }
 
-fn main() {
+#[test]
+fn accepts_every_shape_of_a_hook() {
     assert!(Guarding::HOOKS == HookSet::GUARD && Guarding::HOOKS.names().eq(["request_modifier"]));
-    assert!(Tag::HOOKS.names().eq(["request_modifier", "response_modifier"]));
+    assert!(
+        Tag::HOOKS
+            .names()
+            .eq(["request_modifier", "response_modifier"])
+    );
 }
