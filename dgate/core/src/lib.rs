@@ -39,6 +39,8 @@ pub mod pem;
 #[doc(hidden)]
 pub mod places;
 pub mod quota;
+#[doc(hidden)]
+pub mod rate;
 pub mod target;
 pub mod units;
 

@@ -134,7 +134,7 @@ impl Settings {
             reply::expose_module_errors(ctx);
         }
         if self.counts_consumers {
-            dgate_core::metrics::count_consumer(ctx);
+            ctx.enable_consumer_metrics();
         }
     }
 

@@ -3,7 +3,7 @@
 //! Each reason has a rate of its own, so that a flood of one does not hide another. The field `suppressed` is the number of
 //! records that were left out before this one.
 
-use dgate_core::layer::trace::rate::Rate;
+use dgate_core::rate::Rate;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -157,8 +157,6 @@ impl Reason {
 
 /// Creates all counters at 0, because Prometheus sees no increase in a counter that appears with its first case.
 pub(super) fn publish() {
-    metrics::describe_counter!(CLOSED, "Client connections that the gateway has cut.");
-    metrics::describe_counter!(RESET, "HTTP/2 streams that the gateway has refused or cut.");
     for entry in ENTRIES.iter() {
         metrics::counter!(entry.metric, "reason" => entry.label).increment(0);
     }

@@ -18,7 +18,6 @@ pub(super) fn include(bounds: &Arc<Bounds>, workers: &Arc<Workers>) {
 /// Sets the metrics.
 #[cfg_attr(not(feature = "admin"), allow(dead_code))]
 pub(crate) fn publish_metrics() {
-    const LIMIT: &str = "dgate_connections_limit";
     report::publish();
     let (mut open, mut limit) = (0, 0.0);
     for (bounds, workers) in SERVERS.lock().iter() {
@@ -29,11 +28,7 @@ pub(crate) fn publish_metrics() {
         }
     }
     metrics::gauge!("dgate_connections").set(open as f64);
-    metrics::describe_gauge!(
-        LIMIT,
-        "Client connections that max_connections and the limit of open files allow."
-    );
     if limit.is_finite() {
-        metrics::gauge!(LIMIT).set(limit);
+        metrics::gauge!("dgate_connections_limit").set(limit);
     }
 }

@@ -93,8 +93,6 @@ impl Workers {
 
     /// Sets the metrics of all workers.
     pub(super) fn publish(&self) {
-        metrics::describe_counter!(STALLS, "Times that a worker stood still for over a second.");
-        metrics::describe_gauge!(STALLED, "1 while a worker stands still.");
         for worker in self.0.lock().iter_mut() {
             worker.sample();
             let labels = [("worker", worker.index.to_string())];

@@ -11,6 +11,7 @@
 use super::info::ConnInfo;
 use super::protocol::{Begin, Expect, protocol};
 use super::refusal;
+use super::report::Reason;
 use super::state::Phase;
 use super::target::{Line, LinePart};
 use bytes::{Buf, Bytes};
@@ -270,6 +271,7 @@ impl<S: Transport> Wire<S> {
         if let (Some(watch), Some(tcp)) = (&mut self.watch, self.stream.tcp())
             && let Poll::Ready(gone) = watch.poll_gone(tcp, cx)
         {
+            Reason::Unreachable.report_error(self.info.peer, &gone);
             return Err(self.abandon(gone));
         }
         Ok(())

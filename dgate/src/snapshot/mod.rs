@@ -309,6 +309,7 @@ impl Site {
             let reason = error.cause_text().unwrap_or_default();
             tracing::info!(
                 exchange.id = ctx.id(),
+                trace_id = ctx.trace(),
                 path = req.uri().path(),
                 reason,
                 "the path is ambiguous"

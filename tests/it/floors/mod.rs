@@ -35,6 +35,7 @@ const CORE: &[&[&str]] = &[
         "pem",
         "places",
         "quota",
+        "rate",
         "target",
         "units",
     ],

@@ -1,5 +1,7 @@
 //! A gateway that starts on a full or read-only disk serves what is stored, and writes again when it can.
 
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
 use dgate_tests::client::get;
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Place, Process};

@@ -62,7 +62,7 @@ fn guarded(url: &str) -> Value {
 }
 
 async fn as_ann(process: &Process, path: &str) -> u16 {
-    let key = [("x-api-key", "a-key-of-ann-0123456789")];
+    let key = [("apikey", "a-key-of-ann-0123456789")];
     call(process.addr(), "GET", path, &key, None).await.status
 }
 

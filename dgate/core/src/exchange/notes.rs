@@ -1,8 +1,9 @@
-//! What the log says about an exchange beside its request and response: the trace, the last attempt, and a refusal that
+//! What the log and the metrics say about an exchange beside its request and response: the trace, the last attempt, and a refusal that
 //! is no error.
 
 use super::Exchange;
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
@@ -11,6 +12,7 @@ pub(super) struct Notes {
     pub(super) trace: Option<[u8; 32]>,
     attempt: Mutex<Option<LastAttempt>>,
     refusal: OnceLock<Box<str>>,
+    counts_consumer: AtomicBool,
 }
 
 /// An endpoint, as the log names it.
@@ -49,6 +51,24 @@ impl Exchange {
             inner.notes.trace = id;
         }
         self
+    }
+
+    /// Lets the exchange count in `dgate_consumer_requests_total`.
+    #[doc(hidden)]
+    pub fn enable_consumer_metrics(&self) {
+        self.0.notes.counts_consumer.store(true, Relaxed);
+    }
+
+    /// Counts the response for the consumer. Only declared consumers count, because the names in tokens have no limit.
+    #[inline]
+    pub(crate) fn count_for_consumer(&self, status: http::StatusCode) {
+        if self.0.notes.counts_consumer.load(Relaxed)
+            && let (Some(who), Some(route)) = (self.identity(), self.route())
+            && let Some(metrics) =
+                (route.consumers.as_ref()).and_then(|all| all.metrics_of(&who.name))
+        {
+            metrics.answered(&route.namespace, &who.name, status);
+        }
     }
 
     /// Sets `error.detail` of the access record, for a refusal that does not fail the request. Only the first call has

@@ -20,7 +20,7 @@ pub(crate) use {
     endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics},
 };
 #[doc(hidden)]
-pub use {consumers::count_consumer, exemplars::Exemplar, family::Family, routes::exemplars};
+pub use {exemplars::Exemplar, family::Family, routes::exemplars};
 
 /// The names of a subject: its namespace, its name, and a third name that depends on the kind.
 pub type Names = [std::sync::Arc<str>; 3];

@@ -2,9 +2,8 @@
 
 use super::exemplars::{Exemplar, Exemplars};
 use super::family::{Family, labels};
-use super::{CLASSES, Names, Subject, Tally, class_of, consumers, tally};
+use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
-use crate::exchange::Exchange;
 use http::StatusCode;
 use metrics::{Counter, Histogram, Label, counter, histogram};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -117,17 +116,16 @@ impl RouteMetrics {
     /// Records the end of an exchange.
     pub(crate) fn ended(
         &self,
-        ctx: &Exchange,
         status: StatusCode,
         bytes: u64,
         latency: Duration,
         error: Option<ErrorKind>,
+        trace_id: impl FnOnce() -> Option<[u8; 32]>,
     ) {
-        self.0.answered(status, bytes, latency, || ctx.trace_id());
+        self.0.answered(status, bytes, latency, trace_id);
         if let Some(kind) = error {
             self.0.errors(kind).increment(1);
         }
-        consumers::answered(ctx, status);
     }
 
     /// Records an attempt at the upstream after the first one.

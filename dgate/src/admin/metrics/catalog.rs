@@ -58,10 +58,13 @@ catalog! {
     dgate_config_info gauge Scrape "1, with the revision and the hash of the configuration that serves requests.";
     dgate_config_last_reload_successful gauge Scrape "1, or 0 if the gateway has refused the last reload of its file.";
     dgate_connections gauge Process "Open connections of clients.";
+    dgate_connections_closed_total counter Process "Connections of clients that the gateway has cut.";
+    dgate_connections_limit gauge Scrape "Connections that max_connections and the limit of open files allow.";
     dgate_connections_refused_total counter Process "Connections that were refused or kept waiting.";
     dgate_consumer_requests_total counter Resource "Completed requests of a consumer, by class of status.";
     dgate_endpoint_healthy gauge Scrape "1, or 0 for an endpoint that has failed its health checks.";
     dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
+    dgate_http2_streams_reset_total counter Process "HTTP/2 streams that the gateway has refused or cut.";
     dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
     dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow.";
     dgate_mirror_requests_total counter Scrape "Copies of the plugin mirror, by result.";
@@ -80,6 +83,7 @@ catalog! {
     dgate_split_requests_total counter Scrape "Requests that the plugin traffic-split has sent to a service.";
     dgate_storage_failed gauge Scrape "1 after a failed write or sync, until the gateway restarts.";
     dgate_storage_free_bytes gauge Scrape "Free space in the file system of the storage.";
+    dgate_storage_refused_writes_total counter Process "Writes that a full or read-only disk has refused.";
     dgate_storage_size_bytes gauge Scrape "Size of the database files.";
     dgate_storage_sync_duration_seconds histogram Process "Time to make writes durable.";
     dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, or the storage has failed.";
@@ -89,6 +93,8 @@ catalog! {
     dgate_upstream_requests_total counter Resource "Attempts at an endpoint, by class of status; error: no response.";
     dgate_upstream_waiting_requests gauge Scrape "Requests in the queue of max_inflight.";
     dgate_worker_busy_seconds_total counter Process "Time for which a worker was busy. Its rate is the load, from 0 to 1.";
+    dgate_worker_stalled gauge Process "1 while a worker stands still.";
+    dgate_worker_stalls_total counter Process "How often a worker stood still for over a second.";
     process_cpu_seconds_total counter Scrape "Total user and system CPU time spent in seconds.";
     process_max_fds gauge Scrape "Maximum number of open file descriptors.";
     process_open_fds gauge Scrape "Number of open file descriptors.";

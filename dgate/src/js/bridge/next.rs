@@ -143,7 +143,10 @@ async fn run(call: Arc<Call>, next: Next, request: dgate_core::Request, url: Str
         }
         Err(error) => {
             let (error, exchange) = (Error::classify(error), call.exchange());
-            tracing::debug!(exchange.id = exchange.id(), module = &*call.module.name, %error, "ctx.next failed");
+            tracing::debug!(
+                exchange.id = exchange.id(), trace_id = exchange.trace(), module = &*call.module.name, %error,
+                "ctx.next failed"
+            );
             (problem(&error, exchange.id()), Err(error))
         }
     };

@@ -227,8 +227,8 @@ impl Work {
         sent.await.map_err(|error| {
             let error = Error::classify(error);
             tracing::debug!(
-                exchange.id = self.owner.exchange().id(), module = &*self.owner.module.name,
-                origin = self.origin(), %error, "fetch failed"
+                exchange.id = self.owner.exchange().id(), trace_id = self.owner.exchange().trace(),
+                module = &*self.owner.module.name, origin = self.origin(), %error, "fetch failed"
             );
             Fail {
                 code: Some(error.code()),

@@ -259,6 +259,7 @@ impl Engine {
                 cache: self.0.cache(namespace, since),
                 maps: maps.clone(),
                 metrics,
+                failures: Meta::rate_of_failures(),
                 index,
             };
             let inner = Inner {

@@ -8,6 +8,7 @@ use super::outside::Said;
 use super::services::Services;
 use super::trace::Maps;
 use crate::resource::{NetPermission, OnError};
+use dgate_core::rate::Rate;
 use dgate_core::{Exchange, Target};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,11 +72,18 @@ pub(crate) struct Meta {
     /// The source maps of all modules in the group, because stack traces cross modules.
     pub(crate) maps: Arc<Maps>,
     pub(crate) metrics: Arc<ModuleMetrics>,
+    /// Limits the records of failures, which clients can cause at will.
+    pub(crate) failures: Arc<Rate>,
     /// Its index in its group.
     pub(crate) index: usize,
 }
 
 impl Meta {
+    /// A value for [`Self::failures`].
+    pub(crate) fn rate_of_failures() -> Arc<Rate> {
+        Arc::new(Rate::new(100))
+    }
+
     /// Formats an exception with positions in the original source.
     pub(crate) fn describe(&self, thrown: &Thrown) -> String {
         self.with_stack(
@@ -129,6 +137,14 @@ impl Meta {
                 failure,
             });
         }
+        let Some(suppressed) = (if failure {
+            self.failures.admit()
+        } else {
+            Some(0)
+        }) else {
+            return;
+        };
+        let suppressed = (suppressed > 0).then_some(suppressed);
         let (namespace, module) = (&*self.namespace, &*self.name);
         let route = exchange.route().map(|r| &*r.name);
         let shadow = exchange.is_shadow().then_some(true);
@@ -136,7 +152,7 @@ impl Meta {
             ($level:expr) => {
                 tracing::event!(
                     target: "dgate::module", $level,
-                    { "exchange.id" = exchange.id(), namespace, module, route, shadow, trace_id = exchange.trace() },
+                    { "exchange.id" = exchange.id(), namespace, module, route, shadow, trace_id = exchange.trace(), suppressed },
                     "{text}"
                 )
             };

@@ -251,6 +251,7 @@ impl Slot {
         if took > LONG {
             tracing::warn!(
                 exchange.id = call.exchange().id(),
+                trace_id = call.exchange().trace(),
                 namespace = &*call.module.namespace,
                 module = &*call.module.name,
                 seconds = took.as_secs_f64(),

@@ -282,6 +282,7 @@ impl World {
             cache: Cache::new(),
             maps: self.maps.clone(),
             metrics: Arc::default(),
+            failures: Meta::rate_of_failures(),
             index: 0,
         };
         let exchange = Held::Kept(Exchange::new(Client::default()));

@@ -30,10 +30,6 @@ impl Refusals {
     /// Notes the result of a check of the disk.
     pub(super) fn observe(&self, path: &Path, refusal: Option<&StoreError>) {
         // The recorder of the metrics may be younger than the store.
-        metrics::describe_counter!(
-            METRIC,
-            "Writes that the storage refused because its disk is full or read-only."
-        );
         metrics::counter!(METRIC).increment(0);
         match refusal {
             Some(error) => self.log(error),

@@ -15,10 +15,10 @@ pub use policy::{Budget, BudgetConfig, Condition, RetryConfig, RetryPolicy};
 use crate::body::{Body, BoxError, BoxFuture, Request, RequestBody, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
-use crate::layer::trace::rate::Rate;
 use crate::pipeline::Inner;
 use crate::pipeline::step::{self, Call, SingleAttempt, Step, Tower};
 use crate::pipeline::timer::{Timer, run_within};
+use crate::rate::Rate;
 use crate::reply::take_error;
 use http::Method;
 #[doc(hidden)]
@@ -284,6 +284,7 @@ impl<'a> Tries<'a> {
         }
         tracing::debug!(
             exchange.id = ctx.id(),
+            trace_id = ctx.trace(),
             attempt = self.made,
             status = result.as_ref().ok().map(|r| r.status().as_u16()),
             error.kind = result.as_ref().err().map(Error::code),

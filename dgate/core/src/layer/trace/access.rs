@@ -220,7 +220,7 @@ impl AccessRecord {
             self.keep(Text::Namespace, namespace.as_bytes());
         }
         if let Some(who) = ctx.identity() {
-            self.keep(Text::Consumer, who.name.as_str().as_bytes());
+            self.keep(Text::Consumer, who.name.as_bytes());
         }
         if let Some(last) = &*ctx.last_attempt() {
             let start = self.texts.len();

@@ -3,9 +3,9 @@
 //! They name their request, because the access log may be off. Clients can cause them at will, so their rate is limited.
 
 use super::policy;
-use super::rate::Rate;
 use crate::error::{Error, ErrorKind, Origin};
 use crate::exchange::Exchange;
+use crate::rate::Rate;
 use http::StatusCode;
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -9,8 +9,6 @@ pub mod access;
 mod failure;
 #[doc(hidden)]
 pub mod policy;
-#[doc(hidden)]
-pub mod rate;
 mod rejected;
 #[doc(hidden)]
 pub mod shutdown;
@@ -400,7 +398,8 @@ impl Record {
         of_candidate
             .or(route.map(|r| &r.metrics))
             .unwrap_or(&UNROUTED)
-            .ended(ctx, status, bytes, latency, error);
+            .ended(status, bytes, latency, error, || ctx.trace_id());
+        ctx.count_for_consumer(status);
         if let Some(access) = self.access.take() {
             let outcome = Outcome {
                 status,

@@ -5,6 +5,7 @@
 
 use super::connect::Stream;
 use crate::batch;
+use crate::rate::Rate;
 use bytes::{Buf, Bytes};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -163,8 +164,27 @@ where
             deadline.as_mut().reset(Instant::now() + limit);
         }
         // A busy direction uses up the budget of the task, and the timer would then never be ready.
-        pin!(tokio::task::unconstrained(deadline)).poll(cx)
+        let passed = pin!(tokio::task::unconstrained(deadline)).poll(cx);
+        if passed.is_ready() && limit == HALF_CLOSED {
+            report_half_closed();
+        }
+        passed
     })
+}
+
+#[cold]
+fn report_half_closed() {
+    static RATE: Rate = Rate::new(5);
+    let reason = "half_closed";
+    metrics::counter!("dgate_connections_closed_total", "reason" => reason).increment(1);
+    if let Some(suppressed) = RATE.admit() {
+        let suppressed = (suppressed > 0).then_some(suppressed);
+        tracing::info!(
+            reason,
+            suppressed,
+            "closed a half-closed tunnel that was silent"
+        );
+    }
 }
 
 /// One direction of a tunnel. Bytes pass through the stack of the thread, so a silent tunnel has no buffer.

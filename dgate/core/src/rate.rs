@@ -1,7 +1,7 @@
 //! Limits how often a log record is written, for records that clients can cause at will.
 //!
 //! ```
-//! use dgate_core::layer::trace::rate::Rate;
+//! use dgate_core::rate::Rate;
 //! static REFUSED: Rate = Rate::new(10);
 //! if let Some(suppressed) = REFUSED.admit() {
 //!     tracing::warn!(suppressed, "connection refused");
