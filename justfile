@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install node nextest
+verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install node kubernetes nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -67,6 +67,14 @@ cluster DIR="target/cluster":
         echo "node $id: process $!, proxy http://127.0.0.1:808$id, Admin API http://127.0.0.1:908$id"
     done
     wait
+
+# Run one gateway for MINUTES with traffic, changes and reloads, and fail if memory, descriptors, storage or series grow
+soak MINUTES="60":
+    [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
+    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    tests/node/node_modules/.bin/esbuild tests/soak/main.ts --bundle --platform=node --format=esm --log-level=warning \
+        --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
+    DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
 # Build the packages in target/dist: a tarball, a .deb, the files of a container image, and checksums
 dist:
@@ -167,17 +175,25 @@ install:
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
-# Check the TypeScript, and run the tests of the module API, of packages, of logins and of HTTP caches
+# Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches and of monitoring
 [group('verify')]
 node:
     @just binary
     npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
-        dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules
+        dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
+        examples/monitoring tests/kubernetes tests/soak
+    tests/node/node_modules/.bin/tsc -p tests/soak
     tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
+
+# Test the Helm chart and the compose file. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
+[group('verify')]
+kubernetes:
+    @just binary
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") node --test --test-reporter=spec tests/kubernetes
 
 # Run all tests with the limits of CI
 [group('verify')]

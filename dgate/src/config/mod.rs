@@ -230,7 +230,7 @@ impl Default for StorageConfig {
         Self {
             path: PathBuf::from(".dgate"),
             history: 1000,
-            // The same as the default of `shutdown_timeout`, so that an overlapping restart works.
+            // Longer than a shutdown with the defaults, so that an overlapping restart works.
             lock_timeout: Duration::from_secs(30),
             secret_key_file: None,
         }

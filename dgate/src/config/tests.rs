@@ -20,7 +20,7 @@ proxy:
   expose_module_errors: false
   trusted_proxies: []
   limits: { max_header_bytes: 64KiB, max_headers: 100, max_uri: 16KiB, max_body: 64GiB, header_timeout: 60s, idle_timeout: 75s, max_connections: 65536, max_connections_per_ip: none }
-  shutdown_timeout: 30s
+  shutdown_timeout: 25s
   response_headers: {}
 admin: { listen: "127.0.0.1:9080", auth: { type: none }, allow: [], watch_only: false, max_body: 64MiB }
 resources: null

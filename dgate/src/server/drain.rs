@@ -1,7 +1,7 @@
 //! Graceful shutdown of connections. It costs nothing during normal operation.
 //!
 //! Every connection and every tunnel holds a [`Guard`], which is a slot with the waker of its task, written once. A
-//! poll reads one atomic that changes twice in the life of the process, so connections need no channel and no
+//! poll reads one atomic that changes three times in the life of the process, so connections need no channel and no
 //! additional future. [`Drain::start`] raises the level and wakes every slot. [`Drain::force`] does so again when
 //! `shutdown_timeout` is over.
 //!
@@ -32,10 +32,12 @@ use parking_lot::Mutex;
 pub enum Level {
     /// Normal operation.
     Running = 0,
+    /// New connections are still accepted, and HTTP/1 responses tell their clients to reconnect.
+    Leaving = 1,
     /// Requests in flight finish, and new connections are refused.
-    Draining = 1,
+    Draining = 2,
     /// The time is over. Everything ends at once.
-    Forced = 2,
+    Forced = 3,
 }
 
 /// The switch that starts the shutdown. Clones share it.
@@ -94,6 +96,11 @@ impl Drain {
         self.register(false)
     }
 
+    /// Makes HTTP/1 connections end after their next response.
+    pub(crate) fn announce(&self) {
+        self.inner.raise(Level::Leaving);
+    }
+
     /// Starts the shutdown and wakes everything registered. Further calls have no effect.
     pub fn start(&self) {
         self.inner.raise(Level::Draining);
@@ -111,7 +118,7 @@ impl Drain {
 
     /// Whether a shutdown has started.
     pub fn is_draining(&self) -> bool {
-        self.level() != Level::Running
+        self.level() >= Level::Draining
     }
 
     /// Number of open connections and tunnels.
@@ -241,7 +248,8 @@ impl Inner {
     fn level(&self) -> Level {
         match self.level.load(Ordering::Acquire) {
             0 => Level::Running,
-            1 => Level::Draining,
+            1 => Level::Leaving,
+            2 => Level::Draining,
             _ => Level::Forced,
         }
     }

@@ -96,6 +96,7 @@ impl Shutdown {
         let began = Instant::now();
         #[cfg(feature = "admin")]
         self.status.set_draining();
+        self.server.drain().announce();
         let ledger = self.gateway.control().ledger();
         let delay = async {
             tokio::select! {

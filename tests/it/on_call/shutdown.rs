@@ -93,7 +93,9 @@ async fn drain_delay_outlasts_a_short_timeout_and_a_second_sigterm() {
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 503);
     assert_eq!(get(process.addr(), "/").await.status, 200);
     kept.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    assert_eq!(kept.read_response().await.status, 200);
+    let answer = kept.read_response().await;
+    assert_eq!(answer.status, 200);
+    assert_eq!(answer.header("connection"), Some("close"));
     process.signal("INT");
     assert_eq!(process.wait(PATIENCE), Some(0));
 }

@@ -141,6 +141,7 @@ where
         }
         match core.guard.level() {
             Level::Running => (),
+            Level::Leaving => core.info.state.set_closing(),
             Level::Draining => core.drain(),
             Level::Forced => return Poll::Ready(()),
         }
