@@ -76,9 +76,13 @@ soak MINUTES="60":
         --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
     DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
-# Build the packages in target/dist: a tarball, a .deb, the files of a container image, and checksums
+# Build the packages in target/dist: tarballs, a .deb, the files of a container image, the Helm chart, and checksums
 dist:
-    binary=$(dgate/dist/optimize) && dgate/dist/pack "$binary" target/dist
+    binary=$(dgate/dist/optimize) && static=$(dgate/dist/static) && dgate/dist/pack "$binary" target/dist "$static"
+
+# Check on Linux that everything compiles for macOS. It needs the target aarch64-apple-darwin and `pip install ziglang`
+check-macos:
+    CC_aarch64_apple_darwin=$PWD/dgate/dist/macos-cc cargo check --workspace --all-targets --locked --target aarch64-apple-darwin
 
 # Run the benchmarks of the packages; docs/performance.md describes how to measure the whole gateway
 bench *ARGS:
