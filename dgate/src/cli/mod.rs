@@ -20,7 +20,7 @@ use crate::gateway::StartError;
 use crate::start::{Builder, in_thread, logging};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use serde_json::json;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use time::OffsetDateTime;
@@ -274,14 +274,16 @@ fn warn(format: LogFormat, message: &str) {
     let record = match format {
         LogFormat::Json => {
             json!({"timestamp": now, "level": "WARN", "severity": "WARNING", "message": message, "target": "dgate"})
+                .to_string()
         }
         LogFormat::Ecs => json!({
             "@timestamp": now, "log": {"level": "warn", "logger": "dgate"}, "message": message,
             "ecs": {"version": "8.11.0"}, "severity": "WARNING",
-        }),
-        _ => return eprintln!("{now}  WARN dgate: {message}"),
+        }).to_string(),
+        _ => format!("{now}  WARN dgate: {message}"),
     };
-    eprintln!("{record}");
+    // `eprintln!` would panic if the log is on a full disk.
+    let _ = writeln!(std::io::stderr(), "{record}");
 }
 
 /// The hint for a `source_file` with an import that only a bundle can provide.

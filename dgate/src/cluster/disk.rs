@@ -1,5 +1,5 @@
-//! A full disk pauses a node instead of stopping it. openraft treats every error of the storage as final, so writes wait
-//! until there is space.
+//! A full or read-only disk pauses a node instead of stopping it. openraft treats every error of the storage as final,
+//! so writes wait until the disk accepts them.
 
 use crate::store::{Batch, Store, StoreError};
 use parking_lot::Mutex;
@@ -9,50 +9,65 @@ use std::time::Duration;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The errors of the writes that wait for space.
+/// The writes that wait for the disk.
 #[derive(Default)]
-pub(super) struct Disk(Mutex<Vec<Weak<str>>>);
+pub(super) struct Disk(Mutex<Vec<Weak<Refusal>>>);
+
+/// Why a write waits.
+pub(super) struct Refusal {
+    pub(super) error: String,
+    /// Otherwise the disk is full.
+    pub(super) is_read_only: bool,
+}
 
 impl Disk {
-    /// The error, while a write waits for space.
-    pub(super) fn full(&self) -> Option<Arc<str>> {
+    /// The reason, while a write waits for the disk.
+    pub(super) fn refusal(&self) -> Option<Arc<Refusal>> {
         self.0.lock().iter().find_map(Weak::upgrade)
     }
 
-    /// Repeats `attempt` while it fails because the disk is full. Blocks.
-    pub(super) fn retry<T, E: std::fmt::Display>(
+    /// Repeats `attempt` while the disk refuses it. `cause` finds the error of the store in its error. Blocks.
+    pub(super) fn retry<T, E>(
         &self,
-        is_full: fn(&E) -> bool,
+        cause: fn(&E) -> Option<&StoreError>,
         mut attempt: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut noted = None;
+        let mut noted: Option<Arc<Refusal>> = None;
         loop {
-            match attempt() {
-                Err(error) if is_full(&error) => {
-                    noted.get_or_insert_with(|| self.note(&error.to_string()));
-                    std::thread::sleep(PAUSE);
-                }
-                result => return result,
+            let result = attempt();
+            let error = result.as_ref().err().and_then(cause);
+            let Some(error) = error.filter(|error| error.is_refusal()) else {
+                return result;
+            };
+            let is_read_only = matches!(error, StoreError::ReadOnly { .. });
+            if (noted.as_ref()).is_none_or(|noted| noted.is_read_only != is_read_only) {
+                noted = Some(self.note(error.to_string(), is_read_only));
             }
+            std::thread::sleep(PAUSE);
         }
     }
 
-    /// Writes a batch as soon as there is space. Blocks.
+    /// Writes a batch as soon as the disk accepts it. Blocks.
     pub(super) fn write(&self, store: &dyn Store, batch: &Batch) -> Result<(), StoreError> {
-        self.retry(
-            |error| matches!(error, StoreError::Full { .. }),
-            || store.write(batch.clone()),
-        )
+        self.retry(|error| Some(error), || store.write(batch.clone()))
     }
 
-    fn note(&self, error: &str) -> Arc<str> {
+    fn note(&self, error: String, is_read_only: bool) -> Arc<Refusal> {
+        let (state, end) = match is_read_only {
+            true => ("read-only", "it is writable"),
+            false => ("full", "space is freed"),
+        };
         tracing::error!(
             error,
-            "the disk is full: this node cannot take part in the cluster until space is freed"
+            "the disk is {state}: this node cannot take part in the cluster until {end}"
         );
-        let (error, mut waiting) = (Arc::from(error), self.0.lock());
-        waiting.retain(|error| error.strong_count() > 0);
-        waiting.push(Arc::downgrade(&error));
-        error
+        let refusal = Arc::new(Refusal {
+            error,
+            is_read_only,
+        });
+        let mut waiting = self.0.lock();
+        waiting.retain(|refusal| refusal.strong_count() > 0);
+        waiting.push(Arc::downgrade(&refusal));
+        refusal
     }
 }

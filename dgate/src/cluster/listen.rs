@@ -156,9 +156,9 @@ pub(super) async fn answer(
         .is_some_and(|to| !to.is_empty());
     // These would pile up in the queue of openraft, which waits for the disk.
     if matches!(&*name, "append" | "vote" | "snapshot" | "standing")
-        && let Some(error) = cluster.machine.disk().full()
+        && let Some(refusal) = cluster.machine.disk().refusal()
     {
-        return Err((StatusCode::INSUFFICIENT_STORAGE, error.to_string()));
+        return Err((StatusCode::INSUFFICIENT_STORAGE, refusal.error.clone()));
     }
     if name == "snapshot" {
         return super::snapshot::receive(cluster, request.into_body())

@@ -98,7 +98,7 @@ impl LogStore {
         done.await.map_err(writing)?.map_err(writing)
     }
 
-    /// Writes a batch. While the disk is full, it waits: a leader then sends no heartbeats, and another node takes over.
+    /// Writes a batch. While the disk refuses it, it waits: a leader then sends no heartbeats, and another one takes over.
     async fn write(&self, batch: Batch) -> Result<()> {
         self.change(move |disk, store| disk.write(store, &batch))
             .await

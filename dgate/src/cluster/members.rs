@@ -362,13 +362,13 @@ impl Cluster {
             .map_err(failed)
     }
 
-    /// The regular work of a leader. It gives way if its disk is full, finishes interrupted changes of the members,
+    /// The regular work of a leader. It gives way if its disk refuses writes, finishes interrupted changes of the members,
     /// and keeps the expected number of voters.
     pub(super) async fn maintain(&self) {
         let Ok(_turn) = self.changing.try_lock() else {
             return;
         };
-        if self.machine.disk().full().is_some() || !self.votes(self.id) {
+        if self.machine.disk().refusal().is_some() || !self.votes(self.id) {
             return self.leave().await;
         }
         if !self.leads() || !self.has_quorum() {

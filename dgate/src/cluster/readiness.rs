@@ -79,7 +79,10 @@ impl Cluster {
 
     /// Whether the cluster goes on without this node.
     fn is_cut_off(&self) -> bool {
-        let gets_nothing = self.failure().is_some() || self.why_unreached().is_some();
+        let refusal = self.machine.disk().refusal();
+        let gets_nothing = self.failure().is_some()
+            || refusal.is_some_and(|refusal| refusal.is_read_only)
+            || self.why_unreached().is_some();
         !self.belongs() || gets_nothing && self.lag(self.applied_index().unwrap_or(0)) > 0
     }
 

@@ -77,7 +77,11 @@ impl Spool {
                     .extension()
                     .is_none_or(|id| id.len() == random_id().len());
             if own && except.is_none_or(|name| !path.ends_with(name)) {
-                std::fs::remove_file(path)?;
+                match std::fs::remove_file(path) {
+                    // A later start deletes it.
+                    Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+                    result => result?,
+                }
             }
         }
         Ok(())

@@ -79,7 +79,7 @@ impl Cluster {
 
     /// Whether this node cannot write its log.
     pub(super) fn is_halted(&self) -> bool {
-        self.machine.disk().full().is_some() || self.failure().is_some()
+        self.machine.disk().refusal().is_some() || self.failure().is_some()
     }
 
     /// What keeps this node from working normally in the cluster.
@@ -104,8 +104,12 @@ impl Cluster {
                 "this node no longer follows the cluster, restart it: {error}"
             ));
         }
-        let full = self.machine.disk().full();
-        full.map(|error| format!("the disk is full: {error}"))
+        let refusal = self.machine.disk().refusal();
+        refusal
+            .map(|refusal| match refusal.is_read_only {
+                true => format!("the disk is read-only: {}", refusal.error),
+                false => format!("the disk is full: {}", refusal.error),
+            })
             .or(refused)
             .or_else(|| {
                 Some(format!(

@@ -67,7 +67,9 @@ impl Environment {
             .map_err(|error| format!("cannot read the file in `{name}{FILE_SUFFIX}`: {error}"))?;
         match text.trim_end_matches(['\r', '\n']) {
             // A secret that is missing must not turn its setting off.
-            "" => Err(format!("the file in `{name}{FILE_SUFFIX}` is empty")),
+            text if text.trim().is_empty() => {
+                Err(format!("the file in `{name}{FILE_SUFFIX}` is empty"))
+            }
             text => Ok(Some(text.to_owned())),
         }
     }

@@ -35,6 +35,12 @@ impl Override<'_> {
         steps.fold(String::new(), |pointer, step| join(&pointer, step))
     }
 
+    /// Whether errors must not show the value. A text that looks like YAML is probably a broken map with its secrets.
+    pub(super) fn is_secret(&self, tree: &Node) -> bool {
+        let text = tree.at(&self.pointer()).and_then(Node::as_str);
+        self.in_file || text.is_some_and(has_yaml_field)
+    }
+
     fn text(&self, env: &Environment) -> Result<String, String> {
         let name = self.name.strip_suffix(FILE_SUFFIX);
         match name.filter(|_| self.in_file) {
@@ -114,7 +120,7 @@ pub(super) fn apply<'a>(
             has_no_storage |= is_off;
             let node = match is_off {
                 true => Node::new(Value::Null),
-                false => interpret(&text, one, &schema),
+                false => interpret(&text, one, &schema)?,
             };
             set(tree, &one.path, node)
         });
@@ -152,9 +158,13 @@ fn set(tree: &mut Node, path: &[String], node: Node) -> Result<(), String> {
     Ok(())
 }
 
-/// Interprets the text of a variable for its field: as JSON, as a string, as a list of strings with commas, or as YAML.
+fn has_yaml_field(text: &str) -> bool {
+    text.contains(": ") || text.contains(":\n")
+}
+
+/// Interprets the text of a variable for its field: as JSON, as a string, as YAML, or as a list of strings with commas.
 /// The first valid interpretation is used.
-fn interpret(text: &str, of: &Override<'_>, schema: &Json) -> Node {
+fn interpret(text: &str, of: &Override<'_>, schema: &Json) -> Result<Node, String> {
     let string = |text: &str| Node::new(Value::String(text.to_owned()));
     let json = serde_json::from_str::<Json>(text)
         .ok()
@@ -165,25 +175,42 @@ fn interpret(text: &str, of: &Override<'_>, schema: &Json) -> Node {
         matches!(node.value, Value::List(_) | Value::Map(_))
             .then(|| Node::from_json(&node.to_json()))
     };
+    // Broken JSON or YAML is not the name of a plugin, whose error would quote its secrets.
+    let is_no_name =
+        text.contains(['[', '{', '"', '\n']) || has_yaml_field(text) || text.starts_with("- ");
+    match &of.path[..] {
+        [.., list] if list == "plugins" && is_no_name => {
+            return Ok(json.or_else(yaml).unwrap_or_else(|| string(text)));
+        }
+        [.., list, _] if list == "plugins" && is_no_name => {
+            let invalid = || "expected the name of a plugin, or a map in JSON or YAML".to_owned();
+            return json.or_else(yaml).ok_or_else(invalid);
+        }
+        _ => {}
+    }
     match of.path.len() {
         _ if of.path[0] != "resources" => {}
         // A bundle, its resources of one kind, or one resource.
-        ..=3 => return json.or_else(yaml).unwrap_or_else(|| string(text)),
+        ..=3 => return Ok(json.or_else(yaml).unwrap_or_else(|| string(text))),
         // A secret is a text, even if it has only digits.
-        _ if of.in_file => return string(text),
+        _ if of.in_file => return Ok(string(text)),
         _ => {}
     }
     let items = text.split(',').map(str::trim);
     let items = items.filter(|item| !item.is_empty()).map(string);
     let list = Node::new(Value::List(items.collect()));
-    // Broken JSON is not a list of the names of plugins, whose errors would quote its secrets.
-    let is_plugins = of.path.last().is_some_and(|last| last == "plugins");
-    let list = (!is_plugins || !text.contains(['[', '{', '"', '\n'])).then_some(list);
-    let readings = json.clone().into_iter().chain([string(text)]).chain(list);
-    let mut readings = readings.chain(std::iter::once_with(yaml).flatten());
+    let readings = json.clone().into_iter().chain([string(text)]);
+    let mut readings = readings
+        .chain(std::iter::once_with(yaml).flatten())
+        .chain([list]);
     let part = below_items(schema, &of.path);
     let valid = part.and_then(|part| readings.find(|one| fits(one, part, schema)));
-    valid.or(json).unwrap_or_else(|| string(text))
+    // The errors of a map name the wrong field.
+    let invalid = || part.filter(|_| has_yaml_field(text)).and_then(|_| yaml());
+    Ok(valid
+        .or(json)
+        .or_else(invalid)
+        .unwrap_or_else(|| string(text)))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Keeps values from `DGATE_…_FILE` out of the errors of a configuration.
+//! Keeps values from `DGATE_…_FILE`, and broken YAML in variables, out of the errors of a configuration.
 
 use super::Config;
 use crate::input::validate::{schema_of, validate_hiding};

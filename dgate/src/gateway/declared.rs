@@ -95,10 +95,14 @@ pub(crate) fn take_declared(
     };
     let declared = declared.unwrap_or(&empty);
     let is_start = globals.is_none() && control.ledger().log().is_none();
+    let has_stored = control.state().revision() > 0;
     match control.apply_file(declared.bundle, globals) {
-        // The stored resources serve traffic better than no gateway.
+        // The stored resources serve traffic better than no gateway. Without any, it would be ready with only 404s.
         Err(Rejection::Storage(error))
-            if is_start && error.is_refusal() && control.ledger().storage().0.disk().is_some() =>
+            if is_start
+                && has_stored
+                && error.is_refusal()
+                && control.ledger().storage().0.disk().is_some() =>
         {
             let what = "the resources of the configuration file have changed and cannot be stored, so the stored ones stay in effect: reload when the disk is writable";
             tracing::error!(%error, "{what}");

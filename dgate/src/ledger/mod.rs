@@ -205,7 +205,8 @@ impl Ledger {
         ledger.migrate()?;
         match ledger.reseal() {
             Err(LedgerError::Store(error)) if error.is_refusal() => {
-                tracing::warn!(%error, "not sealed with the new key: keep the old key, and restart when the disk is writable");
+                // Administrators search the log for the message of a success, so this one must not contain it.
+                tracing::warn!(%error, "the key rotation is incomplete: keep the old key, and restart when the disk is writable");
                 ledger.needs_old_keys = true;
             }
             other => other?,

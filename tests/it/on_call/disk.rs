@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
-use dgate_tests::client::get;
+use dgate_tests::client::{DEADLINE, get, poll_until};
 use dgate_tests::gateway::call;
-use dgate_tests::process::{Place, Process};
+use dgate_tests::process::{Place, Process, Reserved};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;
@@ -161,7 +161,8 @@ async fn a_new_key_on_a_full_disk_does_not_retire_the_old_one() {
     assert_eq!(place.run(&["storage", "rotate-key"]).code, Some(0));
     disk.fill();
     let process = place.serve(&[]);
-    process.wait_for_line("keep the old key");
+    let warning = process.wait_for_line("keep the old key");
+    assert!(!warning.contains("sealed with the new key"));
     let done = process.kill().run(&["storage", "rotate-key", "--finish"]);
     assert_eq!(done.code, Some(1));
     assert!(done.stderr.contains("still need the old key"), "{done:?}");
@@ -179,4 +180,41 @@ fn damage_on_a_full_disk_is_not_served() {
     disk.fill();
     let done = place.run(&["serve"]);
     assert!(done.code == Some(1) && done.stderr.contains("is damaged"));
+}
+
+#[test]
+fn a_first_start_without_room_for_its_resources_fails() {
+    let Some(disk) = Disk::new() else { return };
+    // Enough to open the storage, but not to write.
+    assert!(disk.mount(&["-o", "remount,size=7m"]));
+    let done = disk.place("hi").run(&["serve"]);
+    assert!(done.code == Some(1) && done.stderr.contains("no room"));
+}
+
+#[tokio::test]
+async fn a_cluster_node_waits_for_a_read_only_disk() {
+    let Some(disk) = Disk::new() else { return };
+    let port = Reserved::any();
+    let cluster =
+        json!({"listen": port.addr(), "secret": "a secret of the test cluster", "bootstrap": true});
+    let place = disk
+        .place("hi")
+        .variable("DGATE_CLUSTER", &cluster.to_string());
+    let writes = async |process: &Process, id| {
+        let written = async || document(process, "PUT", id, Some(json!(1))).await < 300;
+        poll_until(2 * DEADLINE, "a write", written).await;
+    };
+    let process = place.serve(&[]);
+    writes(&process, 1).await;
+    let place = process.kill();
+    fs::write(disk.0.path().join("data/snapshot"), "of a transfer").unwrap();
+    // A child of another test can have that file open until it has started.
+    let remounted = async || disk.mount(&["-o", "remount,ro"]);
+    poll_until(DEADLINE, "a read-only disk", remounted).await;
+
+    let process = place.serve(&[]);
+    process.wait_for_line("the disk is read-only");
+    assert_eq!(get(process.addr(), "/").await.text(), "hi");
+    assert!(disk.mount(&["-o", "remount,rw"]));
+    writes(&process, 2).await;
 }

@@ -97,6 +97,7 @@ fn errors_name_the_variable_of_a_file_and_never_its_value() {
         (&[("DGATE_PROXY__LISTEN_FILE", "value")][..], "both set"),
         (&[("DGATE_PROXY__VIA_FILE", "hunter2")], "cannot read"),
         (&[("DGATE_PROXY__VIA_FILE", "empty")], "is empty"),
+        (&[("DGATE_ADMIN__TLS__KEY_FILE_FILE", "blank")], "is empty"),
         (&[("DGATE_LOG__LEVEL_FILE", "value")], "LEVEL_FILE"),
         (&[("DGATE_ADMIN__AUTH_FILE", "value")], "AUTH_FILE"),
         (&[("DGATE_ADMIN__ALLOW_FILE", "value")], "ALLOW_FILE"),
@@ -108,12 +109,72 @@ fn errors_name_the_variable_of_a_file_and_never_its_value() {
         let file = "version: 1\nadmin: {max_body: '${DGATE_SIZE:-1MiB}'}";
         let place = with(variables).file("dgate.yaml", file);
         let place = place.file("value", "hunter2\n").file("empty", "\n");
+        let place = place.file("blank", " \n");
         let done = place.file("address", "192.0.2.7:1").run(&["serve"]);
         assert_eq!(done.code, Some(78), "{done:?}");
         assert!(done.stderr.contains(says), "{done:?}");
         for value in ["hunter2", "192.0.2.7"] {
             assert!(!done.stderr.contains(value), "{done:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn lists_and_their_items_can_be_yaml() {
+    let process = with(&[
+        ("DGATE_PROXY__CLIENT_IP_HEADERS", "[A, B]"),
+        ("DGATE_PROXY__TRUSTED_PROXIES", "::1,::2"),
+        ("DGATE_PROXY__PLUGINS__0", "name: mock\nconfig: {body: hi}"),
+        ("DGATE_RESOURCES", "routes: [{name: all, paths: ['/**']}]"),
+    ])
+    .serve(&[]);
+    assert_eq!(get(process.addr(), "/").await.text(), "hi");
+
+    // Only the missing secret is an error.
+    for seeds in [
+        "[127.0.0.1:1, 127.0.0.1:2]",
+        "- 127.0.0.1:1",
+        "[::1]:1,[::1]:2",
+    ] {
+        let listen = ("DGATE_CLUSTER__LISTEN", "127.0.0.1:3");
+        let done = with(&[listen, ("DGATE_CLUSTER__SEEDS", seeds)]).run(&["serve"]);
+        assert!(
+            done.code == Some(78) && !done.stderr.contains("SEEDS"),
+            "{done:?}"
+        );
+    }
+}
+
+#[test]
+fn errors_in_yaml_do_not_show_its_secrets() {
+    for (name, value, says) in [
+        (
+            "DGATE_PROXY",
+            "plugins: [{name: a, config: {key: hunter2}}]\nworkrs: 1",
+            "`workers`",
+        ),
+        (
+            "DGATE_PROXY__PLUGINS",
+            "- name: a\n  confg: {key: hunter2}",
+            "confg",
+        ),
+        (
+            "DGATE_PROXY__PLUGINS",
+            "- name: a\n  config: {key: hunter2",
+            "expected a list",
+        ),
+        (
+            "DGATE_PROXY__PLUGINS__0",
+            r#"{"config": {"key": "hunter2""#,
+            "JSON or YAML",
+        ),
+    ] {
+        let done = with(&[(name, value)]).run(&["serve"]);
+        assert!(
+            done.code == Some(78) && done.stderr.contains(says),
+            "{done:?}"
+        );
+        assert!(!done.stderr.contains("hunter2"), "{done:?}");
     }
 }
 

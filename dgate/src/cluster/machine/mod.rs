@@ -50,8 +50,11 @@ fn writing(error: impl std::error::Error + 'static) -> StorageError {
     StorageIOError::write_state_machine(openraft::AnyError::new(&error)).into()
 }
 
-fn is_full(error: &Rejection) -> bool {
-    matches!(error, Rejection::Storage(StoreError::Full { .. }))
+fn of_store(error: &Rejection) -> Option<&StoreError> {
+    match error {
+        Rejection::Storage(error) => Some(error),
+        _ => None,
+    }
 }
 
 impl Machine {
@@ -207,7 +210,7 @@ impl Machine {
                             entry.position = Some(position.to_bytes());
                             self.0
                                 .disk
-                                .retry(is_full, || self.0.control.follow((*entry).clone()))
+                                .retry(of_store, || self.0.control.follow((*entry).clone()))
                         }
                     };
                     if let Err(error @ (Rejection::Storage(_) | Rejection::Unreadable(_))) = result
@@ -235,7 +238,7 @@ impl Machine {
     /// Stores a position at which the ledger has not changed.
     fn pass(&self, position: &Position) -> Result<()> {
         let write = || Ok(self.0.control.ledger().set_position(position.to_bytes())?);
-        self.0.disk.retry(is_full, write).map_err(writing)
+        self.0.disk.retry(of_store, write).map_err(writing)
     }
 }
 

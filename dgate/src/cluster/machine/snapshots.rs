@@ -6,7 +6,7 @@
 //! An installation writes many batches. The store has the name of the file from before the first one until after the
 //! last one, so the next start finishes an installation that was interrupted.
 
-use super::{Machine, is_full};
+use super::{Machine, of_store};
 use crate::cluster::host;
 use crate::cluster::spool::{Lines, SnapshotFile, Spool, check_room};
 use crate::cluster::types::{Position, Types};
@@ -158,7 +158,7 @@ impl Machine {
         Ok(file)
     }
 
-    /// Replaces the state. While the disk is full, it waits. Blocks.
+    /// Replaces the state. While the disk is full or read-only, it waits. Blocks.
     pub(super) fn install(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let file = match snapshot {
             SnapshotFile::Received(file) => file,
@@ -186,7 +186,7 @@ impl Machine {
 
     fn replace(&self, file: &Arc<Spool>, position: &Position) -> Result<(), Rejection> {
         let mut lacking = 0;
-        self.disk().retry(is_full, || {
+        self.disk().retry(of_store, || {
             // Each attempt reads the file from its start, so it waits for the space that the last one needed.
             check_room(&self.0.snapshots.folder, lacking)?;
             let mut lines = file.lines().skip(1).inspect(|_| self.step());

@@ -54,8 +54,14 @@ async fn a_restarted_leader_needs_a_new_election() {
 #[test]
 fn a_write_waits_while_the_disk_is_full() {
     let disk = super::disk::Disk::default();
-    let written = disk.retry(|_| true, || disk.full().map(drop).ok_or("no room"));
-    assert!(written.is_ok() && disk.full().is_none());
+    let full = || crate::store::StoreError::Full {
+        path: "data".into(),
+        free: 0,
+        needed: 1,
+    };
+    let write = || disk.refusal().map(drop).ok_or_else(full);
+    let written = disk.retry(|error| Some(error), write);
+    assert!(written.is_ok() && disk.refusal().is_none());
 }
 
 #[test]

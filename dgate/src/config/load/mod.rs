@@ -375,8 +375,8 @@ fn finish(
         all = overrides::overrides(env);
     }
     let (applied, unusable) = overrides::apply(&mut tree, all, env);
-    let of_files = applied.iter().filter(|one| one.in_file);
-    hidden.extend(of_files.map(|one| one.pointer()));
+    let secret = applied.iter().filter(|one| one.is_secret(&tree));
+    hidden.extend(secret.map(|one| one.pointer()));
     let named = applied
         .iter()
         .map(|one| (one.pointer(), one.name.to_owned()));

@@ -8,6 +8,7 @@ use super::{SledStore, files, open, record, refusals::Refusals};
 use crate::store::{Batch, DiskStatus, Store, StoreError, Visit};
 use parking_lot::{Mutex, RwLock};
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +83,7 @@ enum Source<'a> {
 
 struct Attempt {
     at: Instant,
-    is_full: bool,
+    kind: ErrorKind,
     reason: String,
 }
 
@@ -90,7 +91,11 @@ impl Attempt {
     fn failed(error: &StoreError) -> Self {
         Self {
             at: Instant::now(),
-            is_full: matches!(error, StoreError::Full { .. }),
+            kind: match error {
+                StoreError::Full { .. } => ErrorKind::StorageFull,
+                StoreError::ReadOnly { .. } => ErrorKind::ReadOnlyFilesystem,
+                _ => ErrorKind::Other,
+            },
             reason: error.to_string(),
         }
     }
@@ -135,10 +140,7 @@ impl DeferredStore {
         let Some(attempt) = attempt.as_ref().filter(|last| last.at.elapsed() < valid) else {
             return Ok(());
         };
-        let source = match attempt.is_full {
-            true => std::io::ErrorKind::StorageFull.into(),
-            false => std::io::Error::other(attempt.reason.clone()),
-        };
+        let source = io::Error::new(attempt.kind, attempt.reason.clone());
         Err(open::io_error(&self.path, source, &self.space))
     }
 
@@ -161,15 +163,18 @@ impl DeferredStore {
                 return Ok(store);
             }
             Ok(_) => "its content has changed since the start".to_owned(),
-            // sled may have moved pages before it failed.
-            Err(error) => match read(&self.path, &self.space) {
-                Ok(again) if again.sequence == reader.sequence => {
+            Err(error @ StoreError::Damaged { .. }) => error.to_string(),
+            Err(error) => {
+                // sled may have moved pages before it failed. If they cannot be read now, for example without a free
+                // file descriptor, the old reader stays: it rejects a place that has another message by now.
+                if let Ok(again) = read(&self.path, &self.space)
+                    && again.sequence == reader.sequence
+                {
                     **reader = again;
-                    *self.attempt.lock() = Some(Attempt::failed(&error));
-                    return Err(error);
                 }
-                _ => error.to_string(),
-            },
+                *self.attempt.lock() = Some(Attempt::failed(&error));
+                return Err(error);
+            }
         };
         tracing::error!(
             error = lost,
