@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::sync::Arc;
 use std::time::Duration;
+use time::OffsetDateTime;
 use tower_service::Service;
 
 /// Timeout for the head of a request, also for the next one on the same connection. It is longer than the usual
@@ -23,40 +24,59 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const BUFFER: usize = 408 * 1024;
 /// Maximum number of connections. Further ones wait in the kernel.
 const MAX: usize = 1024;
-/// Maximum number of connections per address, so that one client cannot block the others.
-const MAX_PER_IP: u32 = 256;
+/// One address gets this part of the connections, so that it cannot block the others.
+const PART_PER_IP: usize = 4;
 
 /// How long a client may leave a response unread.
 #[cfg(target_os = "linux")]
 const UNREAD: Duration = Duration::from_secs(60);
 
+/// A certificate with its key, and when it expires.
+pub(super) type Keys = (TlsConfig, Option<OffsetDateTime>);
+
 /// The certificate for new connections. `None` without TLS.
 #[derive(Default)]
-pub(super) struct Certificate(parking_lot::Mutex<Option<TlsConfig>>);
+pub(super) struct Certificate(parking_lot::Mutex<Option<Keys>>);
 
 impl Certificate {
-    pub(super) fn new(tls: Option<TlsConfig>) -> Self {
+    pub(super) fn new(tls: Option<Keys>) -> Self {
         let certificate = Self::default();
         certificate.set(tls);
         certificate
     }
 
-    pub(super) fn set(&self, tls: Option<TlsConfig>) {
+    pub(super) fn set(&self, tls: Option<Keys>) {
         #[cfg(feature = "tls")]
-        let tls = tls.map(|config| {
+        let tls = tls.map(|(config, not_after)| {
             let mut config = (*config).clone();
             // The other settings are those of the proxy. rustls rejects a client that offers only other protocols.
             config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-            TlsConfig::new(config)
+            (TlsConfig::new(config), not_after)
         });
         *self.0.lock() = tls;
     }
+
+    fn config(&self) -> Option<TlsConfig> {
+        self.0.lock().clone().map(|(config, _)| config)
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn not_after(&self) -> Option<OffsetDateTime> {
+        self.0.lock().as_ref()?.1
+    }
 }
 
-/// Serves connections until the future is dropped. Open connections then finish their responses and close.
-pub(super) async fn serve(listener: Listener, tls: Arc<Certificate>, app: Router) {
-    let bounds = Bounds::new(Some(MAX), Some(MAX_PER_IP));
-    let each = move |accepted| connection(accepted, tls.0.lock().clone(), app.clone());
+/// Serves connections until the future is dropped. Open connections then finish their responses and close. `max` can
+/// lower their number.
+pub(super) async fn serve(
+    listener: Listener,
+    tls: Arc<Certificate>,
+    max: Option<usize>,
+    app: Router,
+) {
+    let max = max.map_or(MAX, |max| max.min(MAX));
+    let bounds = Bounds::new(Some(max), u32::try_from(max / PART_PER_IP).ok());
+    let each = move |accepted| connection(accepted, tls.config(), app.clone());
     listener.serve(bounds, each).await;
 }
 

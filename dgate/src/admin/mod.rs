@@ -40,11 +40,12 @@ pub(crate) use status_listener::StatusListener;
 
 use crate::config::{AdminAuth, AdminConfig, AdminKey, AdminTlsConfig, ConfigError, ListenAddr};
 use crate::gateway::{DGate, StartError};
-use crate::server::acceptor::{Listener, TlsConfig};
+use crate::server::acceptor::Listener;
 use crate::server::{Inherited, Listen};
 use access::Policy;
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
+use listener::Keys;
 use router::router;
 use running::warn;
 use std::path::{Path, PathBuf};
@@ -239,7 +240,7 @@ impl Admin {
             closed,
         };
         let tls = Arc::new(listener::Certificate::new(tls));
-        let task = tokio::spawn(listener::serve(listener, tls.clone(), router(shared)));
+        let task = tokio::spawn(listener::serve(listener, tls.clone(), None, router(shared)));
         Ok(Running {
             address,
             status,
@@ -253,10 +254,7 @@ impl Admin {
 }
 
 /// Reads the files of `admin.tls`. Errors refer to the configuration file `source`.
-fn certificate(
-    config: &AdminConfig,
-    source: Option<&Path>,
-) -> Result<Option<TlsConfig>, StartError> {
+fn certificate(config: &AdminConfig, source: Option<&Path>) -> Result<Option<Keys>, StartError> {
     let Some(tls) = &config.tls else {
         return Ok(None);
     };
@@ -265,12 +263,14 @@ fn certificate(
 }
 
 #[cfg(feature = "tls")]
-fn keys(tls: &AdminTlsConfig) -> Result<TlsConfig, dgate_core::BoxError> {
-    Ok(crate::server::TlsKeys::read(&tls.cert_file, &tls.key_file)?.config())
+fn keys(tls: &AdminTlsConfig) -> Result<Keys, dgate_core::BoxError> {
+    let keys = crate::server::TlsKeys::read(&tls.cert_file, &tls.key_file)?;
+    let not_after = keys.not_after();
+    Ok((keys.config(), not_after))
 }
 
 #[cfg(not(feature = "tls"))]
-fn keys(_: &AdminTlsConfig) -> Result<TlsConfig, dgate_core::BoxError> {
+fn keys(_: &AdminTlsConfig) -> Result<Keys, dgate_core::BoxError> {
     Err("this build has no TLS: build with feature `tls`".into())
 }
 

@@ -53,6 +53,8 @@ impl StatusListener {
         self.task = Some(tokio::spawn(listener::serve(
             listener,
             Arc::default(),
+            // Anybody can connect, and must not take the descriptors of upstreams.
+            crate::server::status_connections(),
             router,
         )));
     }

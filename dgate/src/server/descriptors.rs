@@ -2,6 +2,9 @@
 //!
 //! The rest is for upstreams, health checks, storage and the Admin API, which must also work while the proxy is full.
 
+#[cfg(feature = "cli")]
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 /// The highest soft limit that the gateway sets. Containers often have a hard limit of 2³⁰, and child processes such as
 /// `dns_hook` inherit the limit. Some of them close every possible descriptor, which then takes minutes.
 #[cfg(feature = "cli")]
@@ -16,11 +19,17 @@ const OF_WORKER: usize = 8;
 /// Up to this number, each client connection has a descriptor for its upstream. Of more clients, most are idle.
 const PAIRED: usize = 4096;
 
-/// Raises the soft limit of open files to the hard one. Call it before a server starts.
+/// Whether the gateway manages the descriptors of the process. A program that embeds it may do that itself.
+#[cfg(feature = "cli")]
+static MANAGED: AtomicBool = AtomicBool::new(false);
+
+/// Raises the soft limit of open files to the hard one, and makes listeners keep to their shares. Call it before they
+/// start.
 #[cfg(feature = "cli")]
 pub(crate) fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+    MANAGED.store(true, Relaxed);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let mut wanted = maximum.map_or(HIGHEST, |hard| hard.min(HIGHEST));
     while current.is_some_and(|soft| soft < wanted) {
@@ -36,11 +45,11 @@ pub(crate) fn raise_descriptor_limit() {
     }
 }
 
-/// The soft limit, if there is one.
+/// The soft limit, if there is one and the gateway manages it.
 #[cfg(feature = "cli")]
 fn limit() -> Option<usize> {
     let soft = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
-    usize::try_from(soft).ok()
+    usize::try_from(soft).ok().filter(|_| MANAGED.load(Relaxed))
 }
 
 /// A program without the command line manages its descriptors itself.
@@ -52,6 +61,12 @@ fn limit() -> Option<usize> {
 /// The number of client connections that the current limit allows.
 pub(super) fn for_clients(workers: usize) -> Option<usize> {
     limit().map(|limit| share(limit, workers))
+}
+
+/// The number of connections to `admin.status_listen` that the current limit allows.
+#[cfg(feature = "cli")]
+pub(crate) fn status_connections() -> Option<usize> {
+    limit().map(|limit| (limit / 16).max(32))
 }
 
 fn share(limit: usize, workers: usize) -> usize {

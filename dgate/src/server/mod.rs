@@ -35,7 +35,7 @@ mod watchdog;
 mod wire;
 
 #[cfg(feature = "cli")]
-pub(crate) use descriptors::raise_descriptor_limit;
+pub(crate) use descriptors::{raise_descriptor_limit, status_connections};
 pub use drain::{Drain, Guard};
 pub use handler::Handler;
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};

@@ -26,7 +26,7 @@ pub(super) enum Reason {
     /// `accept` has failed for lack of descriptors.
     NoDescriptor,
     AcceptFailed,
-    /// The fixed limit of the listener for the Admin API or the cluster.
+    /// The fixed limit of the listener for the Admin API, the status endpoints or the cluster.
     InternalListener,
     MaxPerIp,
     TlsHandshake,
@@ -71,7 +71,7 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(Descriptors, REFUSED, "descriptors", OF_GATEWAY, "too few file descriptors: new clients wait", Some(MORE_FILES)),
         entry(NoDescriptor, REFUSED, "descriptors", OF_CLIENT, "cannot accept connections", Some(MORE_FILES)),
         entry(AcceptFailed, REFUSED, "accept_failed", OF_GATEWAY, "cannot accept connections", None),
-        entry(InternalListener, REFUSED, "internal_listener", OF_GATEWAY, "too many connections to the Admin API or the cluster port", None),
+        entry(InternalListener, REFUSED, "internal_listener", OF_GATEWAY, "too many connections to the Admin API, the status listener or the cluster port", None),
         entry(MaxPerIp, REFUSED, "max_connections_per_ip", OF_CLIENT, "too many connections from one client", None),
         entry(TlsHandshake, REFUSED, "tls_handshake", OF_CLIENT, "TLS handshake failed", None),
         entry(Full, CLOSED, "full", OF_GATEWAY, "closed an idle connection to make room for a new one", None),

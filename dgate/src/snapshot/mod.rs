@@ -24,6 +24,7 @@ use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::placeholder::spell_parameter;
 use dgate_core::plugin::Plugged;
+use dgate_core::rate::Rate;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
 use domain::DomainTable;
 use http::{HeaderValue, Method, Uri, header};
@@ -305,6 +306,10 @@ impl Site {
     ) -> Result<Resolved, Error> {
         let found = self.look(host, ctx, req);
         let (routed, seen) = found.inspect_err(|error| {
+            static RATE: Rate = Rate::new(100);
+            let Some(suppressed) = RATE.admit() else {
+                return;
+            };
             // At this level, since the client does not learn which other route is meant.
             let reason = error.cause_text().unwrap_or_default();
             tracing::info!(
@@ -312,6 +317,7 @@ impl Site {
                 trace_id = ctx.trace(),
                 path = req.uri().path(),
                 reason,
+                suppressed = (suppressed > 0).then_some(suppressed),
                 "the path is ambiguous"
             );
         })?;

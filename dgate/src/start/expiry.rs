@@ -1,6 +1,7 @@
 //! Reports certificates that expire soon, once a day. Automatic ones are left out, because their renewal reports its
 //! own failures, and some never last as long as [`SOON`].
 
+use crate::admin::Running;
 use crate::gateway::DGate;
 use crate::resource::rfc3339;
 use std::collections::HashMap;
@@ -25,13 +26,14 @@ struct Expiring {
 }
 
 /// Watches until the result is dropped.
-pub(super) fn watch(gateway: DGate) -> JoinSet<()> {
+pub(super) fn watch(gateway: DGate, admin: Option<&Running>) -> JoinSet<()> {
+    let of_admin = admin.map(Running::expiry);
     let mut task = JoinSet::new();
     task.spawn(async move {
         let mut told = HashMap::<Expiring, Instant>::new();
         loop {
             told.retain(|_, at| at.elapsed() < REPEAT);
-            let mut due = expiring(&gateway);
+            let mut due = expiring(&gateway, of_admin.as_ref().and_then(|expiry| expiry()));
             due.retain(|one| !told.contains_key(one));
             for one in due.into_iter().take(MOST) {
                 one.log();
@@ -43,7 +45,7 @@ pub(super) fn watch(gateway: DGate) -> JoinSet<()> {
     task
 }
 
-fn expiring(gateway: &DGate) -> Vec<Expiring> {
+fn expiring(gateway: &DGate, of_admin: Option<OffsetDateTime>) -> Vec<Expiring> {
     let (now, mut all) = (OffsetDateTime::now_utc(), Vec::new());
     let mut add = |certificate, domain: Option<(&str, &str)>, not_after: Option<OffsetDateTime>| {
         all.extend(
@@ -61,6 +63,7 @@ fn expiring(gateway: &DGate) -> Vec<Expiring> {
         .default_certificate()
         .and_then(|served| served.facts);
     add("proxy.tls", None, default.map(|facts| facts.not_after));
+    add("admin.tls", None, of_admin);
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
         let not_after = served.facts.as_ref().map(|facts| facts.not_after);
         add("domain", Some((&domain.namespace, &domain.name)), not_after);

@@ -95,6 +95,10 @@ fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &
             self_signed(started) != self_signed(now),
         ),
         ("admin.listen", started.admin.listen != now.admin.listen),
+        (
+            "admin.status_listen",
+            started.admin.status_listen != now.admin.status_listen,
+        ),
         ("admin.tls", started.admin.tls != now.admin.tls),
     ];
     all.into_iter()

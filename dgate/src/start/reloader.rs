@@ -64,7 +64,7 @@ impl Reloader<'_> {
             return Outcome::Failed("the configuration is not from a file".to_owned());
         };
         if let Some(watch) = &mut self.watch {
-            *watch = Watch::new(self.source.as_deref(), &self.base);
+            watch.renew(self.source.as_deref(), &self.base);
             // While the file is missing, a search would find another one or none, and remove all resources.
             file = file.at(self.source.clone());
         }
@@ -96,7 +96,7 @@ impl Reloader<'_> {
         let admin = self.admin.filter(|_| new.admin.tls == old.admin.tls);
         let renew = admin.map(Running::read_certificate).transpose();
         let renew = renew.map_err(refused)?;
-        let (mut waiting, of_acme) = {
+        let (waiting, of_acme) = {
             #[cfg(feature = "cluster")]
             let mut pending = self.pending.lock();
             let file = ConfigFile::Read(Box::new(loaded.clone()));
@@ -110,10 +110,6 @@ impl Reloader<'_> {
         };
         if let Some(renew) = renew {
             renew();
-        }
-        if new.admin.status_listen != old.admin.status_listen {
-            tracing::warn!("admin.status_listen has changed: restart to use the new one");
-            waiting.push("admin.status_listen");
         }
         self.drain_delay = new.proxy.drain_delay.map(Into::into);
         if self.watch.is_some() != (new.reload == Reload::Watch) {

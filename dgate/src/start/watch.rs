@@ -49,6 +49,8 @@ pub(super) struct Watch {
     read: Stamps,
     /// The latest versions, and since when they are known.
     seen: (Stamps, Instant),
+    /// Files that only an earlier attempt has named. They are watched until a load succeeds.
+    earlier: Vec<PathBuf>,
     retry: Option<Instant>,
 }
 
@@ -59,6 +61,7 @@ impl Watch {
         let mut watch = Self {
             read: Stamps::new(),
             seen: (Stamps::new(), Instant::now()),
+            earlier: Vec::new(),
             retry: None,
         };
         watch.add(source.map(Path::to_owned));
@@ -85,8 +88,19 @@ impl Watch {
         watch
     }
 
+    /// Begins another attempt. If its load fails, it cannot tell which files the variables name, so the known ones stay.
+    pub(super) fn renew(&mut self, source: Option<&Path>, base: &Path) {
+        let mut earlier = std::mem::replace(self, Self::new(source, base)).read;
+        earlier.retain(|path, _| !self.read.contains_key(path));
+        self.earlier = earlier.into_keys().collect();
+        self.add(self.earlier.clone());
+    }
+
     /// Adds the files that variables have set. A file that has changed since the load `began` counts as changed.
     pub(super) fn complete(&mut self, loaded: &Loaded, began: SystemTime) {
+        for path in std::mem::take(&mut self.earlier) {
+            self.read.remove(&path);
+        }
         let config = serde_json::to_value(&loaded.config).unwrap_or_default();
         self.add_named(&config, &loaded.base_dir);
         self.add(loaded.files.values().cloned());

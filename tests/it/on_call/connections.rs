@@ -84,7 +84,8 @@ async fn next(conn: &mut Conn, kind: u8) -> Vec<u8> {
 #[cfg(target_os = "linux")]
 fn started_after(commands: &str, url: String) -> Process {
     let config = json!({
-        "version": 1, "log": {"format": "json"}, "admin": {"listen": "127.0.0.1:0"},
+        "version": 1, "log": {"format": "json"},
+        "admin": {"listen": "127.0.0.1:0", "status_listen": "127.0.0.1:0"},
         "proxy": {"listen": "127.0.0.1:0", "workers": 1}, "resources": proxy_to(url),
     });
     let script = format!(
@@ -128,6 +129,35 @@ async fn silent_clients_leave_descriptors_for_upstreams_and_the_admin_api() {
     poll_until(DEADLINE, "no connection", none).await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn silent_clients_of_the_status_listener_leave_descriptors_for_the_proxy() {
+    let upstream = TestUpstream::echo();
+    let gateway = started_after("ulimit -n 128", upstream.url());
+    let line = gateway.wait_for_line("status endpoints listen");
+    let line: Value = serde_json::from_str(&line).unwrap();
+    let status: SocketAddr = line["address"].as_str().unwrap().parse().unwrap();
+    let mut silent = Vec::new();
+    for _ in 0..150 {
+        silent.push(Conn::open(status).await);
+    }
+    reported(&gateway, "connections_refused", "internal_listener").await;
+    assert_eq!(get(gateway.addr(), "/").await.status, 200);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_shutdown_reports_clients_for_which_it_has_no_descriptors() {
+    let upstream = TestUpstream::echo();
+    let gateway = started_after("ulimit -n 128", upstream.url());
+    let mut silent = Vec::new();
+    for _ in 0..150 {
+        silent.push(Conn::open(gateway.addr()).await);
+    }
+    gateway.signal("TERM");
+    gateway.wait_for_line("cannot accept connections");
+}
+
 #[tokio::test]
 async fn a_full_gateway_reports_clients_that_wait_and_keeps_busy_connections() {
     let upstream = RawUpstream::silent();
@@ -169,6 +199,35 @@ async fn an_idle_http2_connection_makes_room_with_goaway() {
     next(&mut idle, HEADERS).await;
     used(&gateway).await;
     assert_eq!(next(&mut idle, GOAWAY).await, [0, 0, 0, 1, 0, 0, 0, 0]);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_full_gateway_lets_a_slow_http2_client_read_the_end_of_its_response() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    const WINDOW_UPDATE: u8 = 8;
+    // It fits into the windows of HTTP/2 and into the buffer of the kernel, so its stream ends at once.
+    const LENGTH: usize = 60_000;
+    let upstream = TestUpstream::with(|_| async { http::Response::new("x".repeat(LENGTH)) });
+    let gateway = limited(upstream.url(), json!({"max_connections": 1}));
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(2048).unwrap();
+    let mut slow = socket.connect(gateway.addr()).await.unwrap();
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    let request = [
+        preface,
+        frame(SETTINGS, 0, 0, b""),
+        frame(HEADERS, WHOLE, 1, GET),
+    ];
+    slow.write_all(&request.concat()).await.unwrap();
+    let _waiting = Conn::open(gateway.addr()).await;
+    for _ in 0..LENGTH / 1000 {
+        slow.read_exact(&mut [0; 1000]).await.unwrap();
+        let update = frame(WINDOW_UPDATE, 0, 0, &1000_u32.to_be_bytes());
+        slow.write_all(&update).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(40)).await;
+    }
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ async fn an_access_record_names_the_upstream_the_client_and_the_trace() {
     let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
     let chunked = format!(
         "POST /a?token=secret HTTP/1.1\r\nHost: h\r\nX-Request-Id: one\r\nUser-Agent: curl/8\r\n\
-         Referer: https://a.test/page?token=secret\r\nTraceparent: 00-{TRACE}-b7ad6b7169203331-01\r\n\
+         Referer: https://ann:secret@a.test/page?token=secret\r\nTraceparent: 00-{TRACE}-b7ad6b7169203331-01\r\n\
          Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"
     );
     ask(process.addr(), chunked).await;
@@ -142,16 +142,39 @@ async fn failures_name_their_request_without_an_access_log() {
     assert!(!process.output().contains("dgate::access"));
 }
 
+/// The site, in which `/keyed` responds with 503.
+fn failing_site() -> Value {
+    let mut site = site();
+    site["routes"][0]["plugins"] =
+        json!([{"name": "fault-injection", "config": {"abort": {"status": 503}}}]);
+    site
+}
+
+#[tokio::test]
+async fn a_suppressed_warning_does_not_hide_the_next_error() {
+    let (proxy, admin) = (Reserved::any(), Reserved::any());
+    let config = json!({
+        "version": 1, "log": {"level": "error"}, "resources": failing_site(),
+        "proxy": {"listen": proxy.addr()}, "admin": {"listen": admin.addr()},
+    });
+    let place = Place::new().file("dgate.yaml", &config.to_string());
+    let process = place.serve_on(proxy.addr(), admin.addr());
+    let mut conn = Conn::open(process.addr()).await;
+    for path in [["/keyed"; 250].as_slice(), &["/throw"]].concat() {
+        conn.send(request(path, "")).await;
+        conn.read_response().await;
+    }
+    process.wait_for_line("Error: broken");
+}
+
 #[tokio::test]
 async fn a_flood_of_failures_is_counted_and_not_written() {
-    let mut site = site();
-    site["routes"][1]["plugins"] =
-        json!([{"name": "fault-injection", "config": {"abort": {"status": 503}}}]);
-    let process = Process::start(json!({"log": {"access": false}, "resources": site}));
+    let config = json!({"log": {"access": false}, "resources": failing_site()});
+    let process = Process::start(config);
     let mut conn = Conn::open(process.addr()).await;
     // The count arrives with the first record of the next second.
     for _ in 0..500 {
-        conn.send(request("/", "").repeat(50)).await;
+        conn.send(request("/keyed", "").repeat(50)).await;
         for _ in 0..50 {
             conn.read_response().await;
         }

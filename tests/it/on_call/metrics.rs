@@ -170,7 +170,7 @@ async fn broken_responses_skipped_retries_and_other_urls_are_counted() {
         RawUpstream::answering("HTTP/1.1 503 X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
     let other = TestUpstream::echo();
     let source = format!("export const fetchUpstream = () => '{}'", other.url());
-    let process = Process::start(json!({"resources": {
+    let mut config = json!({"resources": {
         "services": [
             {"name": "broken", "urls": [broken.url()]},
             {"name": "busy", "urls": [busy.url()], "retry": {"budget": {"ratio": 0, "min_per_sec": 0}}},
@@ -181,7 +181,8 @@ async fn broken_responses_skipped_retries_and_other_urls_are_counted() {
             {"name": "b", "paths": ["/b"], "service": "busy"},
             {"name": "c", "paths": ["/c"], "service": "busy", "modules": ["m"]},
         ],
-    }}));
+    }});
+    let process = Process::start(config.clone());
     exchange(
         process.addr(),
         "GET /a HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n",
@@ -199,6 +200,34 @@ async fn broken_responses_skipped_retries_and_other_urls_are_counted() {
         reaches(&process, name, labels, Some(1.0)).await;
     }
     process.wait_for_line("retry.budget");
+
+    // Other limits need new connections, but the counters go on.
+    config["resources"]["services"][1]["connections"] = json!({"max_idle": 3});
+    process.reload(config);
+    process.wait_for_line("configuration file reloaded");
+    let (name, labels) = once[3];
+    assert_eq!(sum(&scrape(&process).await, name, labels), Some(1.0));
+}
+
+#[tokio::test]
+async fn an_attempt_that_the_timeout_of_its_request_cuts_off_is_an_error() {
+    let silent = RawUpstream::start(async |mut conn| {
+        conn.read_head().await?;
+        conn.read_head().await?;
+        conn.close().await
+    });
+    let mut bundle = proxy_to(silent.url());
+    bundle["services"][0]["timeouts"] = json!({"request": "100ms"});
+    let process = Process::start(json!({"resources": bundle}));
+    assert_eq!(get(process.addr(), "/").await.status, 504);
+    let labels = [r#"status="error""#];
+    reaches(
+        &process,
+        "dgate_upstream_requests_total",
+        &labels,
+        Some(1.0),
+    )
+    .await;
 }
 
 #[tokio::test]

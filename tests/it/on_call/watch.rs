@@ -173,3 +173,39 @@ async fn reloads_the_value_of_a_variable_from_its_file() {
     process.place().write("stamp", "2\n");
     serves(&process, "2").await;
 }
+
+#[tokio::test]
+async fn waits_for_a_missing_file_that_only_a_variable_names() {
+    let resources = json!({"namespaces": [{"name": "default"}],
+        "modules": [{"name": "m", "source_file": "m.js"}],
+        "routes": [{"name": "all", "paths": ["/**"], "modules": ["m"]}]});
+    let source = |text| format!("export const requestHandler = () => new Response('{text}');");
+    let process = Place::new()
+        .file("dgate.yaml", &config("1").to_string())
+        .file("m.js", &source("one"))
+        .variable("DGATE_RESOURCES", &resources.to_string())
+        .serve(&[]);
+    fs::remove_file(process.place().path().join("m.js")).unwrap();
+    process.wait_for_line(REFUSED);
+    process.place().write("m.js", &source("two"));
+    poll_until(DEADLINE, "the new module", async || {
+        get(process.addr(), "/").await.text() == "two"
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn reports_an_expired_certificate_of_the_admin_api() {
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut config = config("1");
+    config["admin"]["tls"] = json!({"cert_file": "tls.crt", "key_file": "tls.key"});
+    let process = Place::new()
+        .file("dgate.yaml", &config.to_string())
+        .file("tls.crt", &params.self_signed(&key).unwrap().pem())
+        .file("tls.key", &key.serialize_pem())
+        .serve(&[]);
+    let line = process.wait_for_line("a certificate has expired");
+    assert!(line.contains("admin.tls"), "{line}");
+}

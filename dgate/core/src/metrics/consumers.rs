@@ -5,9 +5,9 @@ use http::StatusCode;
 use metrics::{Counter, counter};
 use std::sync::{Arc, OnceLock};
 
-/// The counters of a consumer. A clone shares those that exist.
+/// The counters of a consumer. A clone shares them, also those that are registered later.
 #[derive(Clone, Default)]
-pub(crate) struct ConsumerMetrics(OnceLock<Arc<[OnceLock<Counter>; CLASSES.len()]>>);
+pub(crate) struct ConsumerMetrics(Arc<OnceLock<Box<[OnceLock<Counter>; CLASSES.len()]>>>);
 
 // Counters have no state that a panic could break, and programs may rely on these traits of `Consumers`.
 impl std::panic::UnwindSafe for ConsumerMetrics {}
@@ -23,7 +23,7 @@ impl ConsumerMetrics {
         };
         // The counters of errors start at 0 with the first request.
         let counters = self.0.get_or_init(|| {
-            Arc::new(std::array::from_fn(|class| match class {
+            Box::new(std::array::from_fn(|class| match class {
                 4.. => register(class).into(),
                 _ => OnceLock::new(),
             }))

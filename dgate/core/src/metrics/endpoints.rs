@@ -57,6 +57,12 @@ impl EndpointMetrics {
         }
     }
 
+    /// Records an attempt that the timeout of its request, or its client, has ended after a wait.
+    #[cold]
+    pub(crate) fn unanswered(&self, waited: Duration) {
+        self.count(FAILED, waited);
+    }
+
     #[inline]
     fn count(&self, class: usize, latency: Duration) {
         self.requests(class).increment(1);

@@ -48,6 +48,14 @@ fn class_of(status: http::StatusCode) -> usize {
     usize::from(status.as_u16() / 100).min(5)
 }
 
+/// The reason for an upload that was cut off after its response.
+pub(crate) const UPLOAD_STALLED: &str = "upload_stalled";
+
+/// The counter of the connections of clients that were cut for this reason.
+pub(crate) fn closed(reason: &'static str) -> metrics::Counter {
+    metrics::counter!("dgate_connections_closed_total", "reason" => reason)
+}
+
 /// Prepares the metrics for being read. It updates the gauges of all states: `dgate_endpoint_healthy` (1 or 0),
 /// `dgate_circuit_breaker_state` (0 closed, 1 half-open, 2 open), `dgate_upstream_inflight_requests` and
 /// `dgate_upstream_waiting_requests`. Objects that have gone are reported as healthy, closed and idle. It also updates
@@ -57,4 +65,5 @@ pub fn publish() {
     watch::publish();
     routes::publish();
     endpoints::publish();
+    closed(UPLOAD_STALLED).increment(0);
 }

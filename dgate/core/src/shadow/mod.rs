@@ -21,6 +21,7 @@ use crate::body::{Body, BoxFuture, Request};
 use crate::error::{Error, ErrorKind, Origin, catch_panic};
 use crate::exchange::{Connection, Exchange};
 use crate::pipeline::Pipeline;
+use crate::rate::Rate;
 use http::{HeaderValue, Method, header};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -277,7 +278,10 @@ async fn send(
             broken.or_else(|| ctx.take_failure())
         }
     };
-    if let Some(error) = failure.filter(|e| e.origin() != Origin::Client && !ctx.is_discarded()) {
+    static RATE: Rate = Rate::new(100);
+    if let Some(error) = failure.filter(|e| e.origin() != Origin::Client && !ctx.is_discarded())
+        && let Some(suppressed) = RATE.admit()
+    {
         tracing::warn!(
             exchange.id = ctx.id(),
             trace_id = ctx.trace(),
@@ -287,6 +291,7 @@ async fn send(
             error.source = error.origin().as_str(),
             upstream = error.upstream(),
             %error,
+            suppressed = (suppressed > 0).then_some(suppressed),
             "shadow copy failed"
         );
     }

@@ -107,7 +107,7 @@ impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
             let result = stack.steps.run(&mut call, &mut progress).await;
             result.map_err(|error| {
                 let error = Error::classify(error);
-                progress.fail(&error, &stack.parts.endpoints);
+                progress.fail(&call.ctx, &error, &stack.parts.endpoints);
                 match error.attempts() {
                     0 => error.after(call.attempts()).into(),
                     _ => error.into(),

@@ -127,6 +127,10 @@ fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
     }
     #[cfg(feature = "tls")]
     super::certificates::publish(&shared.gateway);
+    #[cfg(feature = "cli")]
+    for result in ["issued", "failed"] {
+        counter!("dgate_certificate_orders_total", "result" => result).increment(0);
+    }
     if let Some(disk) = control.ledger().storage().0.disk() {
         publish_storage(&disk);
     }

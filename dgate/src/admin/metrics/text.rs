@@ -30,9 +30,11 @@ impl Format {
 
 /// All series, sorted by name and labels.
 pub(super) fn write(recorder: &Recorder, format: Format) -> String {
-    let mut metrics: BTreeMap<String, BTreeMap<String, Value>> = BTreeMap::new();
+    // By the written name, because `a.b` and `a_b` must not get a head each.
+    let mut metrics: BTreeMap<String, (String, BTreeMap<String, Value>)> = BTreeMap::new();
     for (key, value) in recorder.scrape() {
-        let series = metrics.entry(key.name().to_owned()).or_default();
+        let (_, series) = (metrics.entry(valid_name(key.name(), true)))
+            .or_insert_with(|| (key.name().to_owned(), BTreeMap::new()));
         series.insert(labels(key.labels()), value);
     }
     let exemplars: HashMap<_, _> = match format {
@@ -42,25 +44,24 @@ pub(super) fn write(recorder: &Recorder, format: Format) -> String {
             .collect(),
     };
     let mut text = String::new();
-    for (given, series) in &metrics {
+    for (name, (given, series)) in &metrics {
         let Some(first) = series.values().next() else {
             continue;
         };
-        let name = valid_name(given, true);
         let known = catalog::find(given);
         let kind = known.map_or(kind_of(first), |metric| metric.kind);
         let described = recorder.help(given);
         let help = (known.map(|metric| metric.help))
             .or(described.as_deref())
             .unwrap_or("A metric of a plugin or program.");
-        head(&mut text, &name, kind, help, format);
+        head(&mut text, name, kind, help, format);
         // A scraper refuses all series if those of one name differ in their type.
         let alike = |(_, value): &(_, &Value)| kind_of(value) == kind_of(first);
         for (labels, value) in series.iter().filter(alike) {
             let exemplars = exemplars.get(labels).filter(|_| name == DURATION);
             samples(
                 &mut text,
-                &name,
+                name,
                 labels,
                 value,
                 exemplars.map_or(&[], |all| all),
@@ -189,7 +190,7 @@ mod tests {
         let recorder = Recorder::default();
         with_local_recorder(&recorder, || {
             counter!("shop.orders", "the-route" => "/a\"b\\\n", "the_route" => "x").increment(2);
-            gauge!("shop.orders", "z" => "1").set(1);
+            gauge!("shop_orders", "z" => "1").set(1);
             describe_gauge!("level", "a \"level\"\nof it");
             gauge!("level").set(f64::INFINITY);
         });

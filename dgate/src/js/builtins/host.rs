@@ -100,7 +100,7 @@ fn ended<'js>(ctx: Ctx<'js>, call: f64, error: Opt<Value<'js>>) -> Result<()> {
         let text = call.module.describe(&thrown);
         let exchange = call.exchange();
         call.module.count_failure(&exchange, WAIT_UNTIL);
-        (call.module).log(&exchange, "error", &format!("{WAIT_UNTIL}: {text}"));
+        (call.module).log_uncaught(&exchange, "error", &format!("{WAIT_UNTIL}: {text}"));
     }
     Ok(())
 }

@@ -78,6 +78,14 @@ pub(crate) struct Meta {
     pub(crate) index: usize,
 }
 
+/// Why a record is written.
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    Console,
+    Uncaught,
+    Failure,
+}
+
 impl Meta {
     /// A value for [`Self::failures`].
     pub(crate) fn rate_of_failures() -> Arc<Rate> {
@@ -112,7 +120,12 @@ impl Meta {
 
     /// Logs a message of the module.
     pub(crate) fn log(&self, exchange: &Exchange, level: &str, text: &str) {
-        self.write(exchange, level, text, false);
+        self.write(exchange, level, text, Cause::Console);
+    }
+
+    /// Logs an exception that nobody catches, and that does not fail a hook.
+    pub(crate) fn log_uncaught(&self, exchange: &Exchange, level: &str, text: &str) {
+        self.write(exchange, level, text, Cause::Uncaught);
     }
 
     /// Records how long the module blocked its thread. Short entries, which are most, are not recorded, to save time.
@@ -122,7 +135,7 @@ impl Meta {
         }
     }
 
-    fn write(&self, exchange: &Exchange, level: &str, text: &str, failure: bool) {
+    fn write(&self, exchange: &Exchange, level: &str, text: &str, cause: Cause) {
         if let Some(outside) = &self.services.outside {
             outside.said(Said {
                 level: match level {
@@ -134,14 +147,14 @@ impl Meta {
                 module: self.name.to_string(),
                 message: text.to_owned(),
                 request_id: exchange.id().to_owned(),
-                failure,
+                failure: cause == Cause::Failure,
             });
         }
-        let Some(suppressed) = (if failure {
-            self.failures.admit()
-        } else {
-            Some(0)
-        }) else {
+        let admitted = match cause {
+            Cause::Console => Some(0),
+            Cause::Uncaught | Cause::Failure => self.failures.admit(),
+        };
+        let Some(suppressed) = admitted else {
             return;
         };
         let suppressed = (suppressed > 0).then_some(suppressed);
@@ -190,7 +203,12 @@ impl Meta {
             Failure::Broken(what) => format!("bug in the gateway: {what}"),
         };
         self.count_failure(exchange, hook);
-        self.write(exchange, "error", &format!("{hook}: {text}"), true);
+        self.write(
+            exchange,
+            "error",
+            &format!("{hook}: {text}"),
+            Cause::Failure,
+        );
     }
 
     /// Counts a failure, unless it is that of a copy.

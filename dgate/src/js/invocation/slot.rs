@@ -334,7 +334,7 @@ fn report<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Call) {
     }
     for Rejection { reason, .. } in vm.unhandled.take() {
         let thrown = thrown(ctx, CaughtError::Value(reason));
-        call.module.log(
+        call.module.log_uncaught(
             &call.exchange(),
             "warn",
             &format!("unhandled rejection: {}", call.module.describe(&thrown)),

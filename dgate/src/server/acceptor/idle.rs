@@ -15,6 +15,8 @@ use std::time::Duration;
 pub(in crate::server) const OFFER_USED: Duration = Duration::from_secs(1);
 /// The same before the first request. A client does not repeat that one if the connection closes.
 pub(in crate::server) const OFFER_UNUSED: Duration = Duration::from_secs(10);
+/// The same over HTTP/2, from the last data that the client has acknowledged.
+pub(in crate::server) const OFFER_HTTP2: Duration = Duration::from_secs(4);
 
 const OPEN: u8 = 0;
 const TAKEN: u8 = 1;

@@ -13,7 +13,7 @@ pub(crate) use bounds::{Bounds, Permit};
 #[cfg(feature = "tls")]
 pub(super) use handshake::handshake_until;
 pub(crate) use handshake::{TlsConfig, secure};
-pub(super) use idle::{OFFER_UNUSED, OFFER_USED, Offer};
+pub(super) use idle::{OFFER_HTTP2, OFFER_UNUSED, OFFER_USED, Offer};
 pub(crate) use listener::{Address, Listener};
 pub(super) use unix::SocketFile;
 
@@ -197,7 +197,12 @@ async fn accept_loop(
                 }
             }
             Err(error) if is_of_one_connection(&error) => {}
-            Err(_) => break,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+            Err(error) => {
+                // The rest of the queue is lost.
+                report_failure(listen, &error);
+                break;
+            }
         }
     }
     Ok(())

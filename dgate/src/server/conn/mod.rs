@@ -96,6 +96,7 @@ where
             progress: 0,
             idle_since: None,
             idle_after: 0,
+            idle_progress: 0,
             offer: None,
         },
         begun: false,
@@ -214,6 +215,8 @@ struct Core<S, H: Handler> {
     /// The first tick that found the connection idle, and the number of requests then.
     idle_since: Option<Instant>,
     idle_after: u32,
+    /// The progress at the last look for idleness.
+    idle_progress: u32,
     offer: Option<Offer>,
 }
 

@@ -1,10 +1,11 @@
 //! An idle connection offers its place to new clients, and closes if a full gateway takes the offer.
 
 use super::{Core, Handler, State};
-use crate::server::acceptor::{OFFER_UNUSED, OFFER_USED};
+use crate::server::acceptor::{OFFER_HTTP2, OFFER_UNUSED, OFFER_USED};
 use crate::server::report::Reason;
 use crate::server::state::Phase;
 use crate::server::wire::Transport;
+use std::mem;
 use std::task::Waker;
 use tokio::time::Instant;
 
@@ -17,7 +18,13 @@ where
     pub(super) fn offer_place(&mut self, now: Instant, next: Instant, task: &Waker) -> Instant {
         let requests = self.info.state.requests();
         let withdrawn = self.offer.take_if(|offer| offer.is_withdrawn()).is_some();
-        if withdrawn || self.idle_after != requests || !self.is_idle() {
+        // The kernel may still hold the end of a response. An HTTP/2 client sends frames while it reads, and a closed
+        // socket would answer them with a reset.
+        let may_read = requests > 0 && matches!(self.state, State::Http2(_));
+        let progress = self.info.state.progress();
+        let moved = mem::replace(&mut self.idle_progress, progress) != progress;
+        let reads = moved && may_read && self.offer.is_none();
+        if withdrawn || reads || self.idle_after != requests || !self.is_idle() {
             (self.offer, self.idle_since) = (None, None);
         }
         if self.offer.is_some() || !self.is_idle() {
@@ -27,8 +34,13 @@ where
         let since = *self.idle_since.get_or_insert(now);
         let due = match requests {
             0 => since + OFFER_UNUSED,
+            _ if may_read => since + OFFER_HTTP2,
             _ => since + OFFER_USED,
         };
+        if now < due && may_read {
+            self.info.state.look();
+            return next.min(due).min(now + OFFER_USED);
+        }
         if now < due {
             return next.min(due);
         }

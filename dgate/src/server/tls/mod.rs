@@ -79,6 +79,12 @@ impl TlsKeys {
         self.0.config
     }
 
+    /// When the certificate expires.
+    #[cfg(feature = "admin")]
+    pub(crate) fn not_after(&self) -> Option<time::OffsetDateTime> {
+        self.0.facts.as_ref().map(|facts| facts.not_after)
+    }
+
     fn chain(&self) -> &[CertificateDer<'static>] {
         &self.0.cert.cert
     }

@@ -135,13 +135,14 @@ impl AccessRecord {
         let headers = req.headers();
         let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
         let user_agent = headers.get(header::USER_AGENT).map(HeaderValue::as_bytes);
-        let referer = headers.get(header::REFERER).map(HeaderValue::as_bytes);
+        let referer = headers.get(header::REFERER);
+        let referer = referer.map(|url| without_user(without_query(url.as_bytes())));
         Self::of(&Head {
             method: req.method().as_str().as_bytes(),
             host: host.unwrap_or_else(|| req.uri().host().unwrap_or_default().as_bytes()),
             path: req.uri().path().as_bytes(),
             user_agent: user_agent.unwrap_or_default(),
-            referer: without_query(referer.unwrap_or_default()),
+            referer: &referer.unwrap_or_default(),
             version: Some(req.version()),
         })
     }
@@ -388,6 +389,17 @@ impl AccessRecord {
 pub(super) fn without_query(url: &[u8]) -> &[u8] {
     let end = url.iter().position(|byte| matches!(byte, b'?' | b'#'));
     &url[..end.unwrap_or(url.len())]
+}
+
+/// A URL without its user name and password. Browsers remove them, but other clients do not.
+fn without_user(url: &[u8]) -> Cow<'_, [u8]> {
+    let slashes = url.windows(2).position(|two| two == b"//");
+    let (scheme, rest) = url.split_at(slashes.map_or(0, |at| at + 2));
+    let authority = rest.split(|byte| *byte == b'/').next().unwrap_or_default();
+    match authority.iter().rposition(|byte| *byte == b'@') {
+        Some(at) => [scheme, &rest[at + 1..]].concat().into(),
+        None => url.into(),
+    }
 }
 
 #[inline]

@@ -27,9 +27,8 @@ pub(super) struct Failed<'a> {
 /// Writes a record with the fields of the request, and further ones.
 macro_rules! record {
     ($failed:expr, $level:expr, $kind:expr, $error:expr, $message:literal $(, $($name:ident).+ = $value:expr)*) => {
-        if tracing::enabled!(target: "dgate_core::layer::trace", $level)
-            && let Some(suppressed) = $failed.admit($level, $kind)
-        {
+        // Not `tracing::enabled!` first: if no event follows it, a filter of a layer drops the next event of the thread.
+        if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
             tracing::event!(
                 target: "dgate_core::layer::trace",

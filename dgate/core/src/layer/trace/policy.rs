@@ -77,7 +77,17 @@ pub(super) fn text(text: &str, client: Option<IpAddr>) -> Cow<'_, str> {
         return text.into();
     };
     let shown = network(ip).map_or_else(|| "-".to_owned(), |ip| ip.to_string());
-    text.replace(&ip.to_string(), &shown).into()
+    let (address, mut out, mut done) = (ip.to_string(), String::new(), 0);
+    // `10.0.0.1` is also a part of `10.0.0.15` and of `110.0.0.1`.
+    let is_digit = |c: char| c.is_digit(if ip.is_ipv4() { 10 } else { 16 });
+    for (start, _) in text.match_indices(&address) {
+        let end = start + address.len();
+        if !text[..start].ends_with(is_digit) && !text[end..].starts_with(is_digit) {
+            out.extend([&text[done..start], &shown]);
+            done = end;
+        }
+    }
+    (out + &text[done..]).into()
 }
 
 /// Whether a field of an event has to pass [`field`]. The peers of the cluster are nodes, and not clients.

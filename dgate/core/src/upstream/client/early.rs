@@ -5,6 +5,8 @@
 //! cases, in a task that ends with the client's body, with the upstream's connection, or after the idle timeout.
 //! A graceful shutdown waits for it.
 
+use crate::metrics::{UPLOAD_STALLED, closed};
+use crate::rate::Rate;
 use bytes::Bytes;
 use http_body::Frame;
 use std::future::poll_fn;
@@ -61,6 +63,21 @@ impl Held {
     }
 }
 
+#[cold]
+fn report_stalled(pause: Duration, unread: bool) {
+    static RATE: Rate = Rate::new(5);
+    closed(UPLOAD_STALLED).increment(1);
+    if let Some(suppressed) = RATE.admit() {
+        tracing::warn!(
+            ?pause,
+            unread,
+            reason = UPLOAD_STALLED,
+            suppressed = (suppressed > 0).then_some(suppressed),
+            "an accepted upload stalled, and was cut off"
+        );
+    }
+}
+
 /// Sends the rest. `hold` is dropped at the first pause. `idle` is the idle timeout of the service.
 pub(super) async fn finish(
     rest: &mut impl Unsent,
@@ -84,11 +101,7 @@ pub(super) async fn finish(
             }
             let unread = rest.is_blocked();
             if pause >= idle || (unread && pause >= UNREAD) {
-                tracing::warn!(
-                    ?pause,
-                    unread,
-                    "an accepted upload stalled, and was cut off"
-                );
+                report_stalled(pause, unread);
                 return Poll::Ready(());
             }
             let next = if hold.is_some() {

@@ -176,7 +176,7 @@ where
 fn report_half_closed() {
     static RATE: Rate = Rate::new(5);
     let reason = "half_closed";
-    metrics::counter!("dgate_connections_closed_total", "reason" => reason).increment(1);
+    crate::metrics::closed(reason).increment(1);
     if let Some(suppressed) = RATE.admit() {
         let suppressed = (suppressed > 0).then_some(suppressed);
         tracing::info!(

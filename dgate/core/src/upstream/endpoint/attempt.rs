@@ -28,8 +28,10 @@ pub(crate) struct Attempt {
     /// Present if the endpoint has state. It is boxed because most do not.
     pub(super) admission: Option<Box<Admission>>,
     /// If the attempt is dropped after this time, its client has given up or the timeout of the request has passed, and
-    /// the endpoint has left it unanswered. `None` if the wait says nothing about the endpoint.
+    /// the endpoint has left it unanswered. `None` for a copy, and after the result is recorded.
     pub(super) long_wait: Option<Duration>,
+    /// Whether the timeout of the request has cut the attempt off.
+    pub(super) is_cut: bool,
     pub(super) upload: Upload,
 }
 
@@ -51,12 +53,17 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if self
-            .long_wait
-            .is_some_and(|long| self.begun.elapsed() >= long)
-            && !self.upload.is_awaited()
-        {
+        let Some(long) = self.long_wait.filter(|_| !self.upload.is_awaited()) else {
+            return;
+        };
+        let waited = self.begun.elapsed();
+        if waited >= long && self.has_alternatives {
             self.endpoint.reach.unanswered(self.begun);
+        }
+        if (waited >= long || self.is_cut)
+            && let Some(metrics) = &self.endpoint.metrics
+        {
+            metrics.unanswered(waited);
         }
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Endpoints {
     set: ArcSwap<Set>,
     /// The endpoints for targets from hooks.
     named: Arc<Mutex<HashMap<Target, Arc<Endpoint>>>>,
+    /// Their metrics. All versions of the service share them, so that a change does not reset the counters.
+    dynamic: Arc<OnceLock<Option<Arc<EndpointMetrics>>>>,
     /// The task that resolves the names.
     task: OnceLock<AbortHandle>,
     resolve_again: Arc<Notify>,
@@ -61,6 +63,7 @@ impl Endpoints {
             ),
             config: Arc::new(config),
             named: alike.map(|older| older.named.clone()).unwrap_or_default(),
+            dynamic: older.map(|older| older.dynamic.clone()).unwrap_or_default(),
             task: OnceLock::new(),
             resolve_again: Arc::default(),
         });
@@ -117,7 +120,8 @@ impl Endpoints {
             let any = named.keys().next().cloned();
             any.and_then(|any| named.remove(&any));
         }
-        let metrics = (self.config.names(EndpointMetrics::DYNAMIC)).map(EndpointMetrics::of);
+        let find = || (self.config.names(EndpointMetrics::DYNAMIC)).map(EndpointMetrics::of);
+        let metrics = self.dynamic.get_or_init(find).clone();
         let made = Endpoint::new(target.clone(), metrics, None, self.client().limits)
             .map(Arc::new)
             .map_err(|e| Error::new(ErrorKind::Internal).with_cause(e))?;

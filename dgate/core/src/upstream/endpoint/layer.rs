@@ -37,12 +37,15 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Records the error of a request for its last attempt, if the timeout of the request has cut that off.
-    pub(crate) fn fail(&mut self, error: &Error, endpoints: &Endpoints) {
-        if let Some(admission) = self
-            .attempt
-            .as_mut()
-            .and_then(|attempt| attempt.admission.take())
-        {
+    pub(crate) fn fail(&mut self, ctx: &Exchange, error: &Error, endpoints: &Endpoints) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
+        if attempt.long_wait.is_some() {
+            attempt.is_cut = true;
+            note_end(ctx, Instant::now());
+        }
+        if let Some(admission) = attempt.admission.take() {
             admission.end(Err(error), &endpoints.current().list);
         }
     }
@@ -131,7 +134,8 @@ impl BalanceLayer {
             switched: None,
             is_balanced,
             admission,
-            long_wait: (has_alternatives && !ctx.is_shadow()).then_some(self.long_wait),
+            long_wait: (!ctx.is_shadow()).then_some(self.long_wait),
+            is_cut: false,
             upload: call.upload.clone(),
         }))
     }
@@ -166,7 +170,7 @@ impl BalanceLayer {
                 }
             }
         }
-        if attempt.long_wait.take().is_some() {
+        if attempt.long_wait.take().is_some() && attempt.has_alternatives {
             endpoint.reach.answered(at);
         }
         if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| !ctx.is_shadow()) {
@@ -210,7 +214,7 @@ impl BalanceLayer {
             error.kind(),
             ErrorKind::UpstreamTimeout | ErrorKind::UpstreamReset
         );
-        if attempt.long_wait.take().is_some() && is_silence {
+        if attempt.long_wait.take().is_some() && attempt.has_alternatives && is_silence {
             endpoint.reach.unanswered(attempt.begun);
         }
         if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| !ctx.is_shadow()) {
