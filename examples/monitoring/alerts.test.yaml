@@ -248,6 +248,20 @@ tests:
           - exp_labels: { severity: warning, job: dgate, namespace: shop, domain: auto, name: "stuck.test" }
             exp_annotations: { summary: "The certificate of stuck.test expires in 5d 0h 0m 0s" }
 
+  - name: a name alerts while DNS fails for it, but not after a short failure
+    interval: 30s
+    input_series:
+      - series: dgate_name_unresolved{job="dgate", instance="a", namespace="shop", service="orders", host="orders.test"}
+        values: 0 1x20
+      - series: dgate_name_unresolved{job="dgate", instance="a", namespace="shop", service="cart", host="cart.test"}
+        values: 0x15 1x5
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: DGateNameUnresolved
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dgate, namespace: shop, service: orders, host: orders.test }
+            exp_annotations: { summary: "DNS fails for orders.test of the service shop/orders" }
+
   - name: a storage that refuses writes and a refused file alert until they are repaired
     interval: 30s
     input_series:

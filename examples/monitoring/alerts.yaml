@@ -51,6 +51,14 @@ groups:
         annotations:
           summary: "The {{ with $labels.endpoint }}endpoint {{ . }} of the {{ end }}service {{ $labels.namespace }}/{{ $labels.service }} is down"
 
+      # Requests still work, but a restart would lose the last good addresses.
+      - alert: DGateNameUnresolved
+        expr: max by (job, namespace, service, host) (dgate_name_unresolved) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "DNS fails for {{ $labels.host }} of the service {{ $labels.namespace }}/{{ $labels.service }}"
+
       - alert: DGateRateLimited
         expr: |
           (sum by (job, namespace, route) (increase(dgate_errors_total{kind="rate_limited"}[5m])) >= 20)
@@ -95,13 +103,13 @@ groups:
       # Automatic certificates have a name. They are renewed with a third of their lifetime left, so 30 days are normal.
       - alert: DGateCertificateExpires
         expr: |
-          min by (job, namespace, domain, name) (dgate_certificate_expiry_timestamp_seconds{name=""}) - time() < 30 * 86400
+          min by (job, namespace, domain, service, setting) (dgate_certificate_expiry_timestamp_seconds{name=""}) - time() < 30 * 86400
           or
           min by (job, namespace, domain, name) (dgate_certificate_expiry_timestamp_seconds{name!=""}) - time() < 10 * 86400
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The {{ with or $labels.name $labels.domain }}certificate of {{ . }}{{ else }}default certificate{{ end }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
+          summary: "The {{ with or $labels.name $labels.domain $labels.service $labels.setting }}certificate of {{ . }}{{ else }}default certificate{{ end }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
 
       - alert: DGateStorageReadOnly
         expr: dgate_storage_writable == 0

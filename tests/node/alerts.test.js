@@ -104,6 +104,8 @@ test("the alerts about the process fire", { skip }, async (t) => {
   await here.certificate("ca", 900);
   await here.certificate("shop", 20, "ca");
   const mount = 'mkdir disk && mount -t tmpfs -o size=64m tmpfs disk && exec "$@"';
+  here.write("resolv.conf", "nameserver 127.0.0.99\noptions timeout:1 attempts:1\n");
+  const withoutDns = 'mount --bind resolv.conf /etc/resolv.conf && exec "$@"';
   const spin = "export function requestHandler() { for (const end = Date.now() + 3; Date.now() < end; ); return ''; }";
   const gateways = {
     full: await here.gateway(
@@ -115,6 +117,11 @@ test("the alerts about the process fire", { skip }, async (t) => {
       "slow",
       { storage: { path: "slow" }, resources: { collections: [{ name: "notes" }] } },
       { env: { LD_PRELOAD: `${here.folder}/slow.so` } },
+    ),
+    lost: await here.gateway(
+      "lost",
+      { resources: { services: [{ name: "orders", urls: ["http://orders.test"] }] } },
+      { wrapper: ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", withoutDns, "sh"] },
     ),
     crowded: await here.gateway("crowded", {}, { wrapper: ["sh", "-c", 'ulimit -n 256 && exec "$@"', "sh"] }),
     busy: await here.gateway("busy", {
@@ -148,6 +155,7 @@ test("the alerts about the process fire", { skip }, async (t) => {
     ["DGateDescriptors", { instance: crowded.admin }],
     ["DGateWorkerBusy", { instance: busy.admin }],
     ["DGateCertificateExpires", { domain: "shop" }],
+    ["DGateNameUnresolved", { host: "orders.test" }],
   );
   for (const { child } of Object.values(gateways)) child.kill("SIGSTOP");
   await fire(t, prometheus, ["DGateDown", { instance: busy.admin }], ["DGateMetricsMissing"]);

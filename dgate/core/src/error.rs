@@ -383,10 +383,20 @@ impl Error {
     }
 
     /// Whether the error counts as a failure of the upstream for circuit breakers and health checks. Errors of the
-    /// client, a limit or a module do not.
+    /// client, a limit or a module do not, nor does a lack of file descriptors.
     pub fn blames_inside(&self) -> bool {
         let failed = self.0.origin == Origin::Upstream || self.0.kind == ErrorKind::Internal;
-        failed && !self.refused()
+        failed && !self.refused() && !self.is_shortage()
+    }
+
+    /// Whether a connection failed because this process has no file descriptor or memory left.
+    pub(crate) fn is_shortage(&self) -> bool {
+        // ENFILE and EMFILE have no `ErrorKind`.
+        let is_short = |e: &std::io::Error| {
+            e.kind() == std::io::ErrorKind::OutOfMemory || matches!(e.raw_os_error(), Some(23 | 24))
+        };
+        let causes = std::iter::successors(self.source(), |&e| e.source());
+        self.unsent() && causes.filter_map(|e| e.downcast_ref()).any(is_short)
     }
 
     /// Whether a retry may succeed, for a request that may be sent twice.

@@ -73,9 +73,11 @@ shutdown:
   # Time for requests in flight after that.
   timeoutSeconds: 20
 
-# For the modes stateless and cluster: evictions take one pod at a time.
+# For the modes stateless and cluster.
 disruptionBudget:
   enabled: true
+  # How many pods evictions may take at a time, such as 2 or 25%. A cluster needs the majority of its voters.
+  maxUnavailable: 1
 
 # Needs the Prometheus Operator.
 serviceMonitor:

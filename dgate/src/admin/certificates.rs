@@ -1,9 +1,11 @@
 //! The certificates of a gateway, automatic ones and those of domains, for the Admin API and the metrics.
 
 use super::messages::{CertificateSource, CertificateStatus};
+use super::status::Status;
 use crate::gateway::DGate;
-use crate::resource::rfc3339;
+use crate::resource::{Kind, Spec, rfc3339};
 use crate::snapshot::certificates::{Facts, Served};
+use time::OffsetDateTime;
 
 fn status(name: &str, source: CertificateSource, facts: Option<&Facts>) -> CertificateStatus {
     CertificateStatus {
@@ -62,7 +64,7 @@ fn automatic(gateway: &DGate) -> impl Iterator<Item = crate::acme::Status> {
 
 #[cfg(feature = "cli")]
 fn domain_of(status: &crate::acme::Status) -> Option<&str> {
-    (status.owner.kind == crate::resource::Kind::Domain).then_some(&status.owner.name)
+    (status.owner.kind == Kind::Domain).then_some(&status.owner.name)
 }
 
 /// The certificate of an item of [`all`] with its chain.
@@ -84,37 +86,76 @@ pub(super) fn pem(gateway: &DGate, item: &CertificateStatus) -> Option<String> {
     Some(blocks.collect())
 }
 
-/// Sets the time at which each certificate expires.
-pub(super) fn publish(gateway: &DGate) {
-    let set = |[namespace, domain, name]: [&str; 3], facts: Option<&Facts>, has_failed: bool| {
-        // With 0, an alert on the expiry also finds a name that has never got a certificate.
-        let time = facts.map(|facts| facts.not_after.unix_timestamp());
-        if let Some(time) = time.or(has_failed.then_some(0)) {
-            let labels = [("namespace", namespace), ("domain", domain), ("name", name)];
-            let labels = labels.map(|(key, value)| (key, value.to_owned()));
-            metrics::gauge!("dgate_certificate_expiry_timestamp_seconds", &labels).set(time as f64);
-        }
+/// A certificate that the user has to replace before it expires.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Configured {
+    /// The setting, or the kind of the resource.
+    pub(crate) place: &'static str,
+    /// The namespace and the name of the resource. They are empty for a setting.
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) not_after: OffsetDateTime,
+}
+
+/// The certificates of the listeners, the domains and the services.
+pub(crate) fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
+    let mut all = Vec::new();
+    let mut add = |place, namespace: &str, name: &str, not_after: Option<OffsetDateTime>| {
+        all.extend(not_after.map(|not_after| Configured {
+            place,
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            not_after,
+        }));
     };
-    let default: Option<Served> = gateway.default_certificate();
-    set(
-        [""; 3],
-        default.and_then(|served| served.facts).as_deref(),
-        false,
-    );
+    let end = |served: &Served| served.facts.as_ref().map(|facts| facts.not_after);
+    let default = gateway.default_certificate();
+    add("proxy.tls", "", "", default.as_ref().and_then(end));
+    add("admin.tls", "", "", status.certificate.not_after());
     for (domain, served) in gateway.control().snapshot().load().own_certificates() {
-        set(
-            [&domain.namespace, &domain.name, ""],
-            served.facts.as_deref(),
-            false,
-        );
+        add("domain", &domain.namespace, &domain.name, end(served));
+    }
+    for (_, stored) in gateway.control().state().of_kind(Kind::Service) {
+        if let Spec::Service(service) = &stored.spec
+            && let Some(pem) = service
+                .tls
+                .as_ref()
+                .and_then(|tls| tls.client_cert.as_ref())
+            && let Ok(chain) = dgate_core::pem::certificates(pem.as_bytes())
+        {
+            let not_after = Facts::of_chain(&chain).map(|facts| facts.not_after);
+            add("service", &service.namespace, &service.name, not_after);
+        }
+    }
+    all
+}
+
+/// Sets the time at which each certificate expires.
+pub(super) fn publish(gateway: &DGate, status: &Status) {
+    let set =
+        |[namespace, domain, name]: [&str; 3], more: Option<(&'static str, &str)>, time: i64| {
+            let labels = [("namespace", namespace), ("domain", domain), ("name", name)];
+            let labels = labels.into_iter().chain(more);
+            let labels: Vec<_> = labels.map(|(key, value)| (key, value.to_owned())).collect();
+            metrics::gauge!("dgate_certificate_expiry_timestamp_seconds", &labels).set(time as f64);
+        };
+    for one in configured(gateway, status) {
+        let (domain, more) = match one.place {
+            "domain" => (&*one.name, None),
+            "service" => ("", Some(("service", &*one.name))),
+            "proxy.tls" => ("", None),
+            setting => ("", Some(("setting", setting))),
+        };
+        let time = one.not_after.unix_timestamp();
+        set([&one.namespace, domain, ""], more, time);
     }
     #[cfg(feature = "cli")]
     for one in automatic(gateway) {
-        let labels = [
-            &one.owner.namespace,
-            domain_of(&one).unwrap_or(""),
-            &one.name,
-        ];
-        set(labels, one.facts.as_ref(), one.error.is_some());
+        // With 0, an alert on the expiry also finds a name that has never got a certificate.
+        let time = (one.facts.as_ref()).map(|facts| facts.not_after.unix_timestamp());
+        if let Some(time) = time.or(one.error.is_some().then_some(0)) {
+            let domain = domain_of(&one).unwrap_or("");
+            set([&one.owner.namespace, domain, &one.name], None, time);
+        }
     }
 }

@@ -39,12 +39,6 @@ pub(super) type Keys = (TlsConfig, Option<OffsetDateTime>);
 pub(super) struct Certificate(parking_lot::Mutex<Option<Keys>>);
 
 impl Certificate {
-    pub(super) fn new(tls: Option<Keys>) -> Self {
-        let certificate = Self::default();
-        certificate.set(tls);
-        certificate
-    }
-
     pub(super) fn set(&self, tls: Option<Keys>) {
         #[cfg(feature = "tls")]
         let tls = tls.map(|(config, not_after)| {
@@ -60,7 +54,7 @@ impl Certificate {
         self.0.lock().clone().map(|(config, _)| config)
     }
 
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "tls")]
     pub(super) fn not_after(&self) -> Option<OffsetDateTime> {
         self.0.lock().as_ref()?.1
     }

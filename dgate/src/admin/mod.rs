@@ -26,6 +26,8 @@ mod status;
 mod status_listener;
 
 #[cfg(feature = "cli")]
+pub(crate) use certificates::{Configured, configured as configured_certificates};
+#[cfg(feature = "cli")]
 pub(crate) use endpoint::Endpoint;
 #[cfg(feature = "cli")]
 pub(crate) use logs::Line as LogLine;
@@ -239,7 +241,8 @@ impl Admin {
             logs: self.logs.unwrap_or_default(),
             closed,
         };
-        let tls = Arc::new(listener::Certificate::new(tls));
+        status.certificate.set(tls);
+        let tls = status.certificate.clone();
         let task = tokio::spawn(listener::serve(listener, tls.clone(), None, router(shared)));
         Ok(Running {
             address,

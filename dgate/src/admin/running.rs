@@ -85,13 +85,6 @@ impl Running {
         self.status.set_reload(result);
     }
 
-    /// A function that returns when the current certificate expires.
-    #[cfg(feature = "cli")]
-    pub(crate) fn expiry(&self) -> impl Fn() -> Option<time::OffsetDateTime> + Send + use<> {
-        let certificate = self.tls.0.clone();
-        move || certificate.not_after()
-    }
-
     /// Reads the files of `admin.tls` again. The function makes new connections use them.
     #[cfg(feature = "cli")]
     pub(crate) fn read_certificate(&self) -> Result<impl FnOnce(), StartError> {

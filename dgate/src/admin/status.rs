@@ -1,5 +1,6 @@
 //! What the process knows about itself beyond the gateway. The Admin API and the status listener report the same.
 
+use super::listener::Certificate;
 use super::pollers::Pollers;
 use axum::extract::Request;
 use http::StatusCode;
@@ -16,6 +17,8 @@ pub(crate) struct Status {
     pub(super) held: AtomicBool,
     /// The error of the last reload.
     pub(super) reload: Mutex<Option<String>>,
+    /// The certificate of the Admin API.
+    pub(super) certificate: Arc<Certificate>,
     pollers: Pollers,
 }
 

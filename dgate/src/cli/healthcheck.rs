@@ -1,14 +1,14 @@
 //! `dgate healthcheck`: for containers and load balancers.
 
-use super::client::Connection;
+use super::client::{Connection, Failure};
 use super::{ConfigFile, complain};
 use crate::admin::endpoints::READYZ;
-use crate::config::{AdminConfig, Environment, ListenAddr, Preview};
+use crate::config::{AdminConfig, ConfigError, Environment, ListenAddr, Preview};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Arguments of `dgate healthcheck`.
 #[derive(clap::Args)]
@@ -34,16 +34,27 @@ impl Healthcheck {
             _ => false,
         };
         let own = match (!is_given).then(|| self.configured()).transpose() {
-            Ok(own) => own,
+            Ok(own) => own.unwrap_or_default(),
             Err(what) => {
                 let hint = "the check needs a fixed port in admin.status_listen or admin.listen, or --admin URL";
                 complain(&format!("healthcheck: {what}"), Some(hint));
                 return ExitCode::FAILURE;
             }
         };
-        let api = self.connection.open_probe(own.as_deref(), limit);
-        match api.and_then(|api| api.call(&READYZ.at(&[]), None)) {
-            Ok(answer) => {
+        let ask = |url: Option<&String>, limit| {
+            let api = self.connection.open_probe(url.map(String::as_str), limit)?;
+            let answer = api.call(&READYZ.at(&[]), None)?;
+            Ok::<_, Failure>((url.unwrap_or(&self.connection.admin).clone(), answer))
+        };
+        let began = Instant::now();
+        let result = ask(own.first(), limit).or_else(|failure| {
+            match (own.get(1), limit.checked_sub(began.elapsed())) {
+                (Some(other), Some(rest)) => ask(Some(other), rest).map_err(|_| failure),
+                _ => Err(failure),
+            }
+        });
+        match result {
+            Ok((url, answer)) => {
                 let text = answer.text();
                 let known = serde_json::from_str::<serde_json::Value>(&text);
                 let known = known.is_ok_and(|json| json["checks"].is_object());
@@ -58,7 +69,6 @@ impl Healthcheck {
                         "is --admin the address of a gateway's Admin API?",
                     ),
                 };
-                let url = own.as_ref().unwrap_or(&self.connection.admin);
                 let what = format!("{url}: not ready: {}", why.trim());
                 complain(&what, Some(hint));
                 ExitCode::FAILURE
@@ -67,32 +77,38 @@ impl Healthcheck {
         }
     }
 
-    /// The URL at which `dgate serve` answers `/readyz` with the same file and variables.
-    fn configured(&self) -> Result<String, String> {
+    /// The URLs at which `dgate serve` answers `/readyz` with the same file and variables. The Admin API comes second,
+    /// because a status listener that was added to the file opens only after a restart.
+    fn configured(&self) -> Result<Vec<String>, String> {
         let settings = Preview::new(self.file.config.as_deref(), Environment::of_process());
-        let status = settings.get("/admin/status_listen");
-        let status = status.filter(|node| node.as_str() != Some("none"));
-        let (field, node, has_tls) = match status {
-            Some(_) => ("admin.status_listen", status, false),
-            None => {
-                let has_tls = settings.get("/admin/tls").is_some();
-                ("admin.listen", settings.get("/admin/listen"), has_tls)
+        let status = settings.admin_address("status_listen");
+        let status = status.filter(|text| *text != "none");
+        let admin = match (settings.admin_address("listen"), &settings.error) {
+            (Some(text), _) => text.parse().ok(),
+            (None, Some(error @ ConfigError::Read { .. }))
+                if status.is_none() && self.file.config.is_some() =>
+            {
+                return Err(error.to_string());
             }
-        };
-        let address = match (node, &settings.error) {
-            (Some(node), _) => node.as_str().and_then(|text| text.parse().ok()),
-            (None, Some(error)) if self.file.config.is_some() => return Err(error.to_string()),
-            // The gateway may still run with an earlier version of the file.
             (None, _) => AdminConfig::default().listen.get(),
         };
-        let address = address.map(ListenAddr::get).filter(|at| at.port() != 0);
-        let mut address = address.ok_or_else(|| format!("`{field}` has no address with a port"))?;
-        if address.ip().is_unspecified() {
-            address.set_ip(loopback(address.is_ipv6()));
-        }
-        let scheme = if has_tls { "https" } else { "http" };
-        Ok(format!("{scheme}://{address}"))
+        let has_tls = settings.get("/admin/tls").is_some();
+        let of_admin = url(admin, if has_tls { "https" } else { "http" });
+        let missing = |field| format!("`admin.{field}` has no address with a port");
+        let Some(status) = status else {
+            return Ok(vec![of_admin.ok_or_else(|| missing("listen"))?]);
+        };
+        let of_status = url(status.parse().ok(), "http").ok_or_else(|| missing("status_listen"))?;
+        Ok([of_status].into_iter().chain(of_admin).collect())
     }
+}
+
+fn url(address: Option<ListenAddr>, scheme: &str) -> Option<String> {
+    let mut address = address.map(ListenAddr::get).filter(|at| at.port() != 0)?;
+    if address.ip().is_unspecified() {
+        address.set_ip(loopback(address.is_ipv6()));
+    }
+    Some(format!("{scheme}://{address}"))
 }
 
 /// Many containers can listen on `[::]` but have no `::1`.

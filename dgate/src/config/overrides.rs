@@ -166,8 +166,10 @@ fn has_yaml_field(text: &str) -> bool {
 /// The first valid interpretation is used.
 fn interpret(text: &str, of: &Override<'_>, schema: &Json) -> Result<Node, String> {
     let string = |text: &str| Node::new(Value::String(text.to_owned()));
+    // The quotes of a secret belong to it: clients read the same file.
     let json = serde_json::from_str::<Json>(text)
         .ok()
+        .filter(|json| !(of.in_file && json.is_string()))
         .map(|json| Node::from_json(&json));
     // Its positions would be taken for positions in the configuration file.
     let yaml = || {

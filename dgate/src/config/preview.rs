@@ -65,6 +65,15 @@ impl Preview {
         format.unwrap_or_default()
     }
 
+    /// The text of an address of `admin`, also from a file with a syntax error.
+    pub(crate) fn admin_address(&self, field: &str) -> Option<&str> {
+        let broken = self.text.as_deref().filter(|_| self.error.is_some());
+        match self.get(&format!("/admin/{field}")) {
+            Some(node) => Some(node.as_str().unwrap_or_default()),
+            None => address_in(broken?, field),
+        }
+    }
+
     /// Warnings about variables that have no effect and are probably misspelt.
     pub(crate) fn misspelt_variables(&self) -> Vec<String> {
         misspelt::warnings(&self.env, self.text.as_deref().unwrap_or_default())
@@ -80,4 +89,18 @@ fn format_in(text: &str) -> Option<&str> {
         .skip_while(|word| *word != "log")
         .skip_while(|word| *word != "format")
         .nth(1)
+}
+
+/// The value of the first `field` that follows `admin`, unless another section with listeners begins before it.
+fn address_in<'a>(text: &'a str, field: &str) -> Option<&'a str> {
+    let code = text.lines().filter_map(|line| line.split('#').next());
+    let words =
+        code.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'{},=".contains(c)));
+    let mut words = words
+        .map(|word| word.trim_end_matches(':'))
+        .filter(|word| !word.is_empty())
+        .skip_while(|word| word.trim_matches(['[', ']']) != "admin")
+        .take_while(|word| !matches!(word.trim_matches(['[', ']']), "proxy" | "cluster"));
+    words.find(|word| *word == field)?;
+    words.next()
 }

@@ -1,10 +1,11 @@
 //! Reports certificates that expire soon, once a day. Automatic ones are left out, because their renewal reports its
 //! own failures, and some never last as long as [`SOON`].
 
-use crate::admin::Running;
+use crate::admin::{Configured, Status, configured_certificates};
 use crate::gateway::DGate;
 use crate::resource::rfc3339;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
@@ -17,23 +18,18 @@ const MOST: usize = 20;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Expiring {
-    /// Where it is configured.
-    certificate: &'static str,
-    /// The namespace and the name of its domain.
-    domain: Option<(String, String)>,
-    not_after: OffsetDateTime,
+    certificate: Configured,
     has_expired: bool,
 }
 
 /// Watches until the result is dropped.
-pub(super) fn watch(gateway: DGate, admin: Option<&Running>) -> JoinSet<()> {
-    let of_admin = admin.map(Running::expiry);
+pub(super) fn watch(gateway: DGate, status: Arc<Status>) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn(async move {
         let mut told = HashMap::<Expiring, Instant>::new();
         loop {
             told.retain(|_, at| at.elapsed() < REPEAT);
-            let mut due = expiring(&gateway, of_admin.as_ref().and_then(|expiry| expiry()));
+            let mut due = expiring(&gateway, &status);
             due.retain(|one| !told.contains_key(one));
             for one in due.into_iter().take(MOST) {
                 one.log();
@@ -45,48 +41,39 @@ pub(super) fn watch(gateway: DGate, admin: Option<&Running>) -> JoinSet<()> {
     task
 }
 
-fn expiring(gateway: &DGate, of_admin: Option<OffsetDateTime>) -> Vec<Expiring> {
-    let (now, mut all) = (OffsetDateTime::now_utc(), Vec::new());
-    let mut add = |certificate, domain: Option<(&str, &str)>, not_after: Option<OffsetDateTime>| {
-        all.extend(
-            not_after
-                .filter(|end| *end - now < SOON)
-                .map(|end| Expiring {
-                    certificate,
-                    domain: domain.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())),
-                    not_after: end,
-                    has_expired: end < now,
-                }),
-        );
-    };
-    let default = gateway
-        .default_certificate()
-        .and_then(|served| served.facts);
-    add("proxy.tls", None, default.map(|facts| facts.not_after));
-    add("admin.tls", None, of_admin);
-    for (domain, served) in gateway.control().snapshot().load().own_certificates() {
-        let not_after = served.facts.as_ref().map(|facts| facts.not_after);
-        add("domain", Some((&domain.namespace, &domain.name)), not_after);
-    }
+fn expiring(gateway: &DGate, status: &Status) -> Vec<Expiring> {
+    let now = OffsetDateTime::now_utc();
+    let all = configured_certificates(gateway, status).into_iter();
     #[cfg(feature = "cluster")]
-    if let Some(node) = gateway.cluster() {
-        let end = node.first_expiry().map(OffsetDateTime::from_unix_timestamp);
-        add("cluster.tls", None, end.and_then(Result::ok));
-    }
-    all
+    let all = all.chain(gateway.cluster().and_then(|node| {
+        Some(Configured {
+            place: "cluster.tls",
+            namespace: String::new(),
+            name: String::new(),
+            not_after: OffsetDateTime::from_unix_timestamp(node.first_expiry()?).ok()?,
+        })
+    }));
+    all.filter(|one| one.not_after - now < SOON)
+        .map(|certificate| Expiring {
+            has_expired: certificate.not_after < now,
+            certificate,
+        })
+        .collect()
 }
 
 impl Expiring {
     fn log(&self) {
-        let (namespace, domain) = (self.domain.as_ref())
-            .map(|(namespace, name)| (&**namespace, &**name))
-            .unzip();
-        let (certificate, not_after) = (self.certificate, rfc3339(self.not_after));
+        let one = &self.certificate;
+        let (certificate, not_after) = (one.place, rfc3339(one.not_after));
+        let namespace = Some(&*one.namespace).filter(|name| !name.is_empty());
+        let domain = (certificate == "domain").then_some(&*one.name);
+        let service = (certificate == "service").then_some(&*one.name);
         match self.has_expired {
             true => tracing::error!(
                 certificate,
                 namespace,
                 domain,
+                service,
                 not_after,
                 "a certificate has expired: replace it"
             ),
@@ -94,6 +81,7 @@ impl Expiring {
                 certificate,
                 namespace,
                 domain,
+                service,
                 not_after,
                 "a certificate expires within 30 days: replace it"
             ),

@@ -259,7 +259,7 @@ impl Builder {
                 endpoints.listen(listener);
             }
         }
-        let _expiries = super::expiry::watch(gateway.clone(), admin.as_ref());
+        let _expiries = super::expiry::watch(gateway.clone(), status.clone());
         let reloads = ReloadSocket::open();
         cautions::warn_of_missing_certificate(&config, &gateway.control().state());
         for (address, scheme) in server.bound().iter().zip(schemes) {

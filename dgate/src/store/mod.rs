@@ -191,7 +191,7 @@ impl Batch {
 #[non_exhaustive]
 pub enum StoreError {
     /// There is not enough free space. Nothing has changed. Reads work, and writes work again after space was freed.
-    #[error("no room in {path}: {free} bytes are free and this needs {needed}; free some space")]
+    #[error("no room in {path}: {}", lack(*free, *needed))]
     Full {
         /// The storage directory.
         path: PathBuf,
@@ -279,6 +279,13 @@ impl StoreError {
     /// Whether a full or read-only disk has refused a write. Nothing has changed then.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::ReadOnly { .. })
+    }
+}
+
+fn lack(free: u64, needed: u64) -> String {
+    match free < needed {
+        true => format!("{free} bytes are free and this needs {needed}; free some space"),
+        false => format!("{free} bytes are free, so check the inodes (`df -i`) and the quota"),
     }
 }
 

@@ -110,7 +110,7 @@ fn complete(part: Value) -> Value {
     } else if part.get("permissions").is_some() {
         let module = json!({"name": "m", "permissions": part["permissions"], "source": MODULE});
         json!({"resources": {"modules": [module]}})
-    } else if ["version", "proxy", "admin"]
+    } else if ["version", "proxy", "admin", "log", "metrics"]
         .iter()
         .any(|key| part.get(key).is_some())
     {

@@ -110,6 +110,48 @@ async fn the_soft_limit_of_open_files_is_raised() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
+async fn a_lack_of_descriptors_does_not_open_a_circuit_breaker() {
+    let upstream = TestUpstream::echo();
+    let mut resources = proxy_to(upstream.url());
+    resources["services"][0]["circuit_breaker"] =
+        json!({"consecutive_failures": 1, "open_for": "1m"});
+    resources["routes"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "own", "paths": ["/own"], "plugins": ["mock"]}));
+    let gateway = Process::start(json!({"resources": resources}));
+    let mut client = Conn::open(gateway.addr()).await;
+    client.send("GET /own HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    client.read_response().await;
+    for (limit, status) in [("--nofile=3:", 502), ("--nofile=512:", 200)] {
+        let mut prlimit = std::process::Command::new("prlimit");
+        prlimit.args(["--pid", &gateway.id().to_string(), limit]);
+        assert!(prlimit.status().unwrap().success());
+        client.send(REQUEST).await;
+        assert_eq!(client.read_response().await.status, status);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn log_lines_that_a_full_disk_refuses_are_counted() {
+    let admin = dgate_tests::process::Reserved::any();
+    let script = format!(
+        "exec '{}' serve 2>/dev/full",
+        dgate_tests::process::binary().display()
+    );
+    let config = json!({"version": 1, "admin": {"listen": admin.addr()}, "proxy": {"listen": "127.0.0.1:0"}});
+    let place = Place::new().program("/bin/sh").file("serve", &script);
+    let _gateway = place.file("dgate.yaml", &config.to_string()).begin(&[]);
+    let counted = async || {
+        tokio::net::TcpStream::connect(admin.addr()).await.is_ok()
+            && value(admin.addr(), "dgate_log_lines_dropped_total").await > 0.0
+    };
+    poll_until(DEADLINE, "lost lines", counted).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
 async fn silent_clients_leave_descriptors_for_upstreams_and_the_admin_api() {
     let upstream = TestUpstream::echo();
     let gateway = started_after("ulimit -n 128", upstream.url());

@@ -59,11 +59,14 @@ async fn files_give_values_without_their_line_break() {
         ("DGATE_SECRET_KEY_FILE", "sealing"),
     ])
     .file("dgate.yaml", auth)
+    .variable("DGATE_ADMIN__AUTH__KEYS__2__NAME", "c")
+    .variable("DGATE_ADMIN__AUTH__KEYS__2__KEY_FILE", "third")
+    .file("third", "\"the-key-with-quotes\"")
     .file("first", "the-key-of-the-first\r\n")
     .file("second", &format!("{KEY}\n"))
     .file("sealing", &format!("{}\n", "ab".repeat(32)))
     .serve(&[]);
-    for key in ["the-key-of-the-first", KEY] {
+    for key in ["the-key-of-the-first", KEY, "\"the-key-with-quotes\""] {
         let headers = [("X-DGate-Key", key)];
         let reply = call(process.admin_addr(), "GET", "/api/v1/route", &headers, None).await;
         assert_eq!(reply.status, 200);
@@ -237,7 +240,17 @@ fn healthcheck_asks_at_the_configured_address() {
         place.variable("DGATE_CLUSTER__SECRET_FILE", "missing")
     };
     let status = place().variable("DGATE_ADMIN__LISTEN", "none");
+    // The file of a running gateway has got a syntax error, or a status listener that opens after a restart.
+    let unreadable = format!("admin:\n  listen: {address}\nlog: [");
+    let unreadable_json = format!(r#"{{"admin":{{"listen":"{address}"}}"#);
+    let later = format!(
+        "admin: {{listen: '{address}', status_listen: '{}'}}",
+        closed.addr()
+    );
     for (place, args) in [
+        (place().file("a.yaml", &unreadable), &["-c", "a.yaml"][..]),
+        (place().file("a.json", &unreadable_json), &["-c", "a.json"]),
+        (place().file("dgate.yaml", &later), &[]),
         (place().variable("DGATE_ADMIN__LISTEN", &address), &[][..]),
         (status.variable("DGATE_ADMIN__STATUS_LISTEN", &address), &[]),
         (place().file("dgate.yaml", &broken), &[]),

@@ -4,11 +4,12 @@
 
 use dgate_tests::client::{DEADLINE, ask, exchange, get, poll_until};
 use dgate_tests::gateway::{call, proxy_to};
-use dgate_tests::process::Process;
+use dgate_tests::process::{Place, Process};
 use dgate_tests::upstream::{ClosedPort, RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::time::{Duration, SystemTime};
 
 async fn scrape(process: &Process) -> String {
     get(process.admin_addr(), "/metrics").await.text()
@@ -336,8 +337,7 @@ async fn a_refused_reload_shows_until_one_succeeds() {
 async fn a_certificate_that_expires_soon_is_in_the_log_and_in_the_metrics() {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(["shop.test".to_owned()]).unwrap();
-    params.not_after =
-        (std::time::SystemTime::now() + std::time::Duration::from_secs(29 * 86_400)).into();
+    params.not_after = (SystemTime::now() + Duration::from_secs(29 * 86_400)).into();
     let cert = params.self_signed(&key).unwrap().pem();
     let domain = json!({"name": "shop", "patterns": ["shop.test"], "cert": cert, "key": key.serialize_pem()});
     let process = Process::start(json!({"resources": {"domains": [domain]}}));
@@ -354,6 +354,62 @@ async fn a_certificate_that_expires_soon_is_in_the_log_and_in_the_metrics() {
         end,
     )
     .await;
+}
+
+#[tokio::test]
+async fn chains_client_certificates_and_that_of_the_admin_api_report_their_expiry() {
+    let params = |name: &str, days: u64| {
+        let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, name);
+        params.not_after = (SystemTime::now() + Duration::from_secs(days * 86_400)).into();
+        params
+    };
+    let key = rcgen::KeyPair::generate().unwrap();
+    let [root, middle, leaf] =
+        [("root", 1), ("middle", 9), ("shop.test", 90)].map(|(name, days)| params(name, days));
+    let signed = |one: &rcgen::CertificateParams, by| {
+        one.signed_by(&key, &rcgen::Issuer::from_params(by, &key))
+            .unwrap()
+            .pem()
+    };
+    let chain = signed(&leaf, &middle) + &signed(&middle, &root) + &signed(&root, &root);
+    let key = key.serialize_pem();
+    let config = json!({
+        "version": 1, "proxy": {"listen": "127.0.0.1:0"},
+        "admin": {"listen": "127.0.0.1:0", "status_listen": "127.0.0.1:0", "tls": {"cert_file": "c.pem", "key_file": "k.pem"}},
+        "log": {"format": "json"},
+        "resources": {
+            "domains": [{"name": "shop", "patterns": ["shop.test"], "cert": chain, "key": key}],
+            "services": [{"name": "bank", "urls": ["https://127.0.0.1:1"], "tls": {"client_cert": chain, "client_key": key}}],
+        },
+    });
+    let place = Place::new().file("c.pem", &chain).file("k.pem", &key);
+    let process = place
+        .file("dgate.json", &config.to_string())
+        .serve(&["-c", "dgate.json"]);
+    let line: Value =
+        serde_json::from_str(&process.wait_for_line("status endpoints listen")).unwrap();
+    let status: std::net::SocketAddr = line["address"].as_str().unwrap().parse().unwrap();
+    let text = get(status, "/metrics").await.text();
+    for (label, place) in [
+        (r#"domain="shop""#, "domain"),
+        (r#"service="bank""#, "service"),
+        (r#"setting="admin.tls""#, "admin.tls"),
+    ] {
+        let end = sum(
+            &text,
+            "dgate_certificate_expiry_timestamp_seconds",
+            &[label],
+        );
+        assert_eq!(
+            end,
+            Some(middle.not_after.unix_timestamp() as f64),
+            "{label}"
+        );
+        process.wait_for_line(&format!(r#""certificate":"{place}""#));
+    }
 }
 
 #[test]

@@ -46,7 +46,7 @@ metadata:
   name: {{ $name }}
   {{- include "dgate.metadata" . | nindent 2 }}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: {{ .Values.disruptionBudget.maxUnavailable | default 1 }}
   # A pod that does not start must not block the maintenance of its node.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:

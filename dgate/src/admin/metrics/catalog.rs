@@ -66,7 +66,7 @@ catalog! {
     dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
     dgate_http2_streams_reset_total counter Process "HTTP/2 streams that the gateway has refused or cut.";
     dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
-    dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow.";
+    dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow or failed.";
     dgate_mirror_requests_total counter Scrape "Copies of the plugin mirror, by result.";
     dgate_module_duration_seconds histogram Resource "Time of whole hooks, with their waits.";
     dgate_module_errors_total counter Resource "Hooks that threw or were stopped.";

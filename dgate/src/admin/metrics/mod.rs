@@ -126,7 +126,7 @@ fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
         cluster.publish();
     }
     #[cfg(feature = "tls")]
-    super::certificates::publish(&shared.gateway);
+    super::certificates::publish(&shared.gateway, &shared.status);
     #[cfg(feature = "cli")]
     for result in ["issued", "failed"] {
         counter!("dgate_certificate_orders_total", "result" => result).increment(0);

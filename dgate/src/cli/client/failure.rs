@@ -175,8 +175,8 @@ impl Problem {
 
     /// A proxy in between timed out, or the gateway failed. The change may have been applied.
     fn is_uncertain(&self) -> bool {
-        let unavailable = self.status == StatusCode::SERVICE_UNAVAILABLE && !self.code.is_empty();
-        self.is_write && self.status.is_server_error() && !unavailable
+        let refused = matches!(self.status.as_u16(), 503 | 507) && !self.code.is_empty();
+        self.is_write && self.status.is_server_error() && !refused
     }
 
     /// Whether the same request may succeed soon, for example after an election.

@@ -5,6 +5,7 @@
 //! accept them, and a single self-signed certificate for a client is a common setup.
 
 use dgate_core::pem;
+use dgate_core::rate::Rate;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -47,7 +48,7 @@ impl ClientCertVerifier for RootsVerifier {
             {
                 Ok(ClientCertVerified::assertion())
             }
-            verified => verified,
+            verified => verified.inspect_err(|error| report(cert, error)),
         }
     }
 
@@ -71,5 +72,24 @@ impl ClientCertVerifier for RootsVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.chains.supported_verify_schemes()
+    }
+}
+
+/// Names a rejected certificate, so that its owner can be told. The error of the handshake cannot contain the name,
+/// because its kind selects the alert for the client.
+#[cold]
+fn report(cert: &CertificateDer<'_>, error: &Error) {
+    static RATE: Rate = Rate::new(5);
+    if let Some(suppressed) = RATE.admit()
+        && let Ok((_, cert)) = x509_parser::parse_x509_certificate(cert)
+    {
+        tracing::info!(
+            subject = cert.subject().to_string(),
+            issuer = cert.issuer().to_string(),
+            serial = cert.raw_serial_as_string(),
+            %error,
+            suppressed = (suppressed > 0).then_some(suppressed),
+            "rejected a client certificate"
+        );
     }
 }

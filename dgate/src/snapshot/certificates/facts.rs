@@ -13,6 +13,21 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    /// Reads a chain in DER. It is valid only until the first of its certificates expires. Roots do not count, because
+    /// clients use their own copies.
+    pub(crate) fn of_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
+        let (leaf, rest) = chain.split_first()?;
+        let mut facts = Self::of(leaf.as_ref())?;
+        for der in rest {
+            if let Ok((_, one)) = x509_parser::parse_x509_certificate(der.as_ref())
+                && one.subject() != one.issuer()
+            {
+                facts.not_after = facts.not_after.min(one.validity.not_after.to_datetime());
+            }
+        }
+        Some(facts)
+    }
+
     /// Reads a certificate in DER.
     pub(crate) fn of(der: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;

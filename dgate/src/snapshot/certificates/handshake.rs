@@ -65,7 +65,7 @@ impl Served {
                 TlsError::Certificate(format!("the first certificate is not valid: {e}"))
             })?;
         }
-        let facts = chain.first().and_then(|leaf| Facts::of(leaf)).map(Arc::new);
+        let facts = Facts::of_chain(&chain).map(Arc::new);
         let cert = CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| {
             TlsError::Key(match error {
                 rustls::Error::InconsistentKeys(_) => {

@@ -22,6 +22,7 @@ pub(super) struct Output {
     state: Mutex<State>,
     changed: Condvar,
     writes: AtomicU64,
+    lost: AtomicU64,
 }
 
 #[derive(Default)]
@@ -43,6 +44,11 @@ impl Output {
     pub(super) fn append(&self, add: impl FnOnce(&mut Vec<u8>, usize)) {
         add(&mut self.state.lock().waiting, BACKLOG);
         self.changed.notify_all();
+    }
+
+    /// The number of lines that stderr has refused, for example on a full disk.
+    pub(super) fn lost(&self) -> u64 {
+        self.lost.load(Relaxed)
     }
 
     /// Waits until all lines are written, or stderr has accepted nothing for a second.
@@ -80,8 +86,10 @@ impl Output {
             let last = memchr::memrchr(b'\n', &lines[..lines.len().min(ATOMIC)]);
             let last = last.or_else(|| memchr::memchr(b'\n', lines));
             let (piece, rest) = lines.split_at(last.map_or(lines.len(), |at| at + 1));
-            // There is no other place to report the error.
-            let _ = io::stderr().write_all(piece);
+            if io::stderr().write_all(piece).is_err() {
+                let lost = memchr::memchr_iter(b'\n', piece).count();
+                self.lost.fetch_add(lost as u64, Relaxed);
+            }
             self.writes.fetch_add(1, Relaxed);
             lines = rest;
         }

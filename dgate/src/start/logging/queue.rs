@@ -103,9 +103,9 @@ impl Queue {
         }
     }
 
-    /// The number of lines for which there was no space.
+    /// The number of lines for which there was no space, or that stderr has refused.
     pub(super) fn dropped(&self) -> u64 {
-        self.dropped.load(Relaxed)
+        self.dropped.load(Relaxed) + self.output.lost()
     }
 
     /// Passes on the waiting entries, and returns whether there were any. It does not wait for stderr.

@@ -146,18 +146,10 @@ pub(super) async fn in_time<T>(
 
 /// Whether the other side caused a connection error, and not a local problem such as missing file descriptors.
 pub(crate) fn is_their_doing(error: &Error) -> bool {
-    const TOO_MANY_FILES: [i32; 2] = [23, 24];
+    use io::ErrorKind::{AddrNotAvailable, PermissionDenied};
     let causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
     let mut causes = causes.filter_map(|e| e.downcast_ref::<io::Error>());
-    causes.all(|e| {
-        let number = e.raw_os_error();
-        !matches!(
-            e.kind(),
-            io::ErrorKind::AddrNotAvailable
-                | io::ErrorKind::OutOfMemory
-                | io::ErrorKind::PermissionDenied
-        ) && !number.is_some_and(|number| TOO_MANY_FILES.contains(&number))
-    })
+    !error.is_shortage() && causes.all(|e| !matches!(e.kind(), AddrNotAvailable | PermissionDenied))
 }
 
 /// The addresses of a target, best first. Names that are not resolved in the background are resolved here.

@@ -217,7 +217,8 @@ impl BalanceLayer {
         if attempt.long_wait.take().is_some() && attempt.has_alternatives && is_silence {
             endpoint.reach.unanswered(attempt.begun);
         }
-        if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| !ctx.is_shadow()) {
+        let counts = !ctx.is_shadow() && !error.is_shortage();
+        if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| counts) {
             metrics.failed(attempt.begun.elapsed());
         }
         if let Some(admission) = attempt.admission.take() {

@@ -46,8 +46,11 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
         ticks.tick().await;
         let limit = active.timeout.get();
         let result = match tokio::time::timeout(limit, ask(&probe, &active)).await {
-            Ok(Ok(status)) if active.statuses.iter().any(|s| s.contains(status)) => Ok(()),
-            Ok(Ok(status)) => Err(format!("health check returned status {status}")),
+            // The check says nothing about the endpoint.
+            Ok(Ok(None)) if health.strong_count() > 0 => continue,
+            Ok(Ok(None)) => return,
+            Ok(Ok(Some(status))) if active.statuses.iter().any(|s| s.contains(status)) => Ok(()),
+            Ok(Ok(Some(status))) => Err(format!("health check returned status {status}")),
             Ok(Err(error)) => Err(format!("health check: {error}")),
             Err(_) => Err(format!("no response to the health check within {limit:?}")),
         };
@@ -58,8 +61,9 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
     }
 }
 
-/// Sends a check and returns the status of the response. The connection is then closed.
-async fn ask(probe: &Probe, active: &ActiveConfig) -> Result<StatusCode, BoxError> {
+/// Sends a check and returns the status of the response. The connection is then closed. `None` if the gateway
+/// lacks the resources for a connection.
+async fn ask(probe: &Probe, active: &ActiveConfig) -> Result<Option<StatusCode>, BoxError> {
     // A check outlives a change of the limits, so it accepts the largest head that they can allow.
     let limits = Limits {
         idle: 0,
@@ -94,7 +98,8 @@ async fn ask(probe: &Probe, active: &ActiveConfig) -> Result<StatusCode, BoxErro
         )
         .await
     {
-        Ok(Sent::Answer(response, _) | Sent::Switched(response, _)) => Ok(response.status()),
+        Ok(Sent::Answer(response, _) | Sent::Switched(response, _)) => Ok(Some(response.status())),
+        Err(error) if error.is_shortage() => Ok(None),
         Err(error) => Err(error
             .cause_text()
             .unwrap_or_else(|| error.detail().to_owned())
