@@ -27,6 +27,7 @@ mod hooks;
 mod http2;
 mod http2_limits;
 mod http2_windows;
+mod insight;
 mod js;
 mod jwt;
 mod layers;
