@@ -1,6 +1,6 @@
 //! The cost per request of each plugin of the binary, for a request that it passes or answers. Measures the whole stack
-//! of one plugin and a service that does nothing. `docs/performance.md` has the results minus those of the stack
-//! without a plugin.
+//! of one plugin and a service that does nothing. Subtract the result of the stack without a plugin to get the
+//! cost of the plugin.
 //!
 //! Run it with `cargo bench -p dgate --bench plugins`; a name after `--` selects benchmarks.
 

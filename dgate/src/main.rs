@@ -5,7 +5,7 @@ use std::alloc::{GlobalAlloc, Layout};
 
 /// Links mimalloc, whose `malloc` and `free` replace those of the process, also for C libraries. As Rust's
 /// `#[global_allocator]`, it would be called through `mi_malloc_aligned`, which is slow for most sizes. The standard
-/// library's system allocator calls `malloc`. `docs/performance.md` has the figures.
+/// library's system allocator calls `malloc`. With the `malloc` of glibc, a request takes about 14 % more CPU.
 #[used]
 static LINKED: unsafe fn(&MiMalloc, Layout) -> *mut u8 = <MiMalloc as GlobalAlloc>::alloc;
 

@@ -2,7 +2,7 @@
 //! answers its requests.
 //!
 //! Each worker is a thread with its own runtime, listening socket (`SO_REUSEPORT`) and upstream connections, so that all
-//! work for a connection stays on its core.
+//! work for a connection stays on its core. One multi-threaded runtime needs a quarter more CPU per request.
 
 pub(crate) mod acceptor;
 mod ahead;
