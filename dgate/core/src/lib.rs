@@ -5,7 +5,7 @@
 //!
 //! | Modules | Subject |
 //! | --- | --- |
-//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` [`quota`] [`target`] [`units`] | basic types |
+//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` [`quota`] [`target`] `timeline` [`units`] | basic types |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, values of requests in texts, error responses |
 //! | [`layer`] | traffic layers, one per file |
 //! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | the five hooks, native plugins, copies of requests |
@@ -42,6 +42,8 @@ pub mod quota;
 #[doc(hidden)]
 pub mod rate;
 pub mod target;
+#[doc(hidden)]
+pub mod timeline;
 pub mod units;
 
 pub mod authenticate;

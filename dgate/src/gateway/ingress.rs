@@ -7,7 +7,7 @@ use super::origin::{
     FOR, HOST, PORT, PROTO, REAL_IP, claims_copy, is_alike, is_misspelt, is_same_origin, port_of,
     reported_address, settle_scheme, tells_origin,
 };
-use super::{client_ip, trailers};
+use super::{client_ip, debug_token, trailers};
 use crate::server::{ConnInfo, check_limits};
 use bytes::Bytes;
 use dgate_core::authenticate::{claims_identity, drop_all};
@@ -22,13 +22,13 @@ use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Once};
 
-/// Determines the client and sets `X-Forwarded-*` accordingly.
+/// Determines the client and sets `X-Forwarded-*` accordingly. Also returns whether the request has a debug token.
 pub(super) fn client(
     req: &mut Request,
     host: Option<&HeaderValue>,
     conn: Option<&Arc<ConnInfo>>,
     settings: &Settings,
-) -> Client {
+) -> (Client, bool) {
     let mut client = Client::default();
     client.connection = conn.map(|conn| Connection::new(conn, req.version()));
     client.peer = match conn {
@@ -51,7 +51,7 @@ pub(super) fn client(
             forwarded = true;
             forged |= !trusted || is_misspelt(name);
         }
-        claimed |= claims_identity(name) || claims_copy(name);
+        claimed |= claims_identity(name) || is_for_gateway(name);
     }
     // Before `Connection` can remove one of these headers.
     let named = settings.client_ip_headers.as_deref().and_then(|names| {
@@ -154,7 +154,13 @@ pub(super) fn client(
         }
         join_cookies(headers);
     }
-    client
+    (client, claimed && headers.contains_key(debug_token::HEADER))
+}
+
+/// Whether a header is `X-DGate-Shadow` or `X-DGate-Debug`. One comparison rules out most names.
+#[inline]
+fn is_for_gateway(name: &HeaderName) -> bool {
+    matches!(name.as_str().len(), 13 | 14) && (claims_copy(name) || *name == debug_token::HEADER)
 }
 
 fn value_of(ip: IpAddr) -> Option<HeaderValue> {
@@ -372,7 +378,9 @@ mod tests {
         let seen = |tls: Option<TlsInfo>| {
             let conn = Arc::new(ConnInfo::new(peer, peer, tls, None));
             let mut req = Request::new(dgate_core::Body::empty());
-            client(&mut req, None, Some(&conn), &Settings::default()).tls
+            client(&mut req, None, Some(&conn), &Settings::default())
+                .0
+                .tls
         };
         assert_eq!(seen(None), None);
         let tls = TlsInfo::new(Some("api.test".into()), "TLSv1.3", Some("h2"));

@@ -10,6 +10,7 @@ mod access;
 #[cfg(feature = "cli")]
 mod certificates;
 mod client_ip;
+pub(crate) mod debug_token;
 mod declared;
 mod error;
 mod geoip;
@@ -17,6 +18,7 @@ mod ingress;
 mod layers;
 mod listen;
 mod origin;
+mod recording;
 mod settings;
 mod storage;
 mod trailers;
@@ -63,6 +65,7 @@ struct Shared {
 struct Edge {
     settings: ArcSwap<Settings>,
     snapshot: Current,
+    recording: recording::Recording,
     /// The target port of `redirect_https`.
     https: access::Https,
     #[cfg(feature = "cli")]
@@ -80,6 +83,7 @@ impl DGate {
         let edge = Arc::new(Edge {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
+            recording: recording::Recording::default(),
             https: access::Https::default(),
             #[cfg(feature = "cli")]
             acme: arc_swap::ArcSwapOption::empty(),
@@ -123,6 +127,12 @@ impl DGate {
         self.0.edge.settings.store(Arc::new(settings));
     }
 
+    /// Starts, changes or ends the export of traces, for new requests.
+    #[doc(hidden)]
+    pub fn set_tracer(&self, tracer: Option<dgate_core::timeline::Tracer>) {
+        self.0.edge.recording.set_tracer(tracer);
+    }
+
     /// Sets the port for `redirect_https`: that of the first TLS listener. `direct`: clients reach this gateway
     /// directly on port 80.
     #[cfg(feature = "tls")]
@@ -142,8 +152,8 @@ impl DGate {
         // Before the gateway adds headers, which do not count towards the limits.
         let sound = ingress::check(&req, &settings, conn.is_some());
         let host = ingress::host_of(&req);
-        let client = ingress::client(&mut req, host.as_ref(), conn, &settings);
-        let ctx = trace::begin(&mut req, client);
+        let (client, has_token) = ingress::client(&mut req, host.as_ref(), conn, &settings);
+        let ctx = (edge.recording).begin(&mut req, client, has_token, &self.0.control);
         let record = trace::Record::new(ctx.clone(), &req)
             .measure(&mut req)
             .expose_module_errors(settings.expose_module_errors);
@@ -179,7 +189,7 @@ impl DGate {
             }
         };
         Handling {
-            decorated: settings.decorates().then(|| edge.clone()),
+            decorated: (has_token || settings.decorates()).then(|| edge.clone()),
             record: Some(record),
             work: work.map_err(Some),
         }
@@ -223,6 +233,8 @@ impl Future for Handling {
         let mut response = record.finish(result);
         if let Some((edge, ctx)) = decorated {
             edge.settings.load().decorate(&ctx, &mut response);
+            // Last, so that no cache gets the timings, and no setting allows one to store them.
+            ctx.show_timings(response.headers_mut());
         }
         Poll::Ready(response)
     }

@@ -1,6 +1,7 @@
 //! Restricts the trailers of requests: removes those that clients must not send as headers. Some upstreams merge
 //! trailers into the headers, although RFC 9110 §6.5.1 allows that only for known fields.
 
+use super::debug_token;
 use super::origin::{claims_copy, tells_origin};
 use bytes::Bytes;
 use dgate_core::authenticate::{claims_identity, drop_all};
@@ -35,7 +36,10 @@ impl http_body::Body for Restricted {
             && let Some(trailers) = frame.trailers_mut()
         {
             drop_all(trailers, |name| {
-                claims_identity(name) || claims_copy(name) || tells_origin(name)
+                claims_identity(name)
+                    || claims_copy(name)
+                    || tells_origin(name)
+                    || *name == debug_token::HEADER
             });
         }
         Poll::Ready(frame)

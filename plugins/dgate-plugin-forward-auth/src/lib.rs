@@ -148,7 +148,7 @@ impl Plugin for ForwardAuth {
         )?;
         ctx.set_personal();
         let deadline = Instant::now() + self.timeout.get();
-        let response = self.ask(headers, deadline).await;
+        let response = self.ask(ctx, headers, deadline).await;
         self.upstream_headers.remove_from(&mut req);
         let response = match response {
             Ok(response) => response,
@@ -198,9 +198,16 @@ impl Plugin for ForwardAuth {
 }
 
 impl ForwardAuth {
-    async fn ask(&self, headers: HeaderMap, deadline: Instant) -> Result<Response, Error> {
+    async fn ask(
+        &self,
+        ctx: &Exchange,
+        mut headers: HeaderMap,
+        deadline: Instant,
+    ) -> Result<Response, Error> {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.target.clone();
+        ctx.subrequest(Self::NAME, &mut headers)
+            .attach(&mut request);
         *request.headers_mut() = headers;
         match timeout_at(deadline, self.service.clone().oneshot(request)).await {
             Ok(result) => result.map_err(Error::classify),

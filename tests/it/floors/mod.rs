@@ -37,6 +37,7 @@ const CORE: &[&[&str]] = &[
         "quota",
         "rate",
         "target",
+        "timeline",
         "units",
     ],
     &[

@@ -10,6 +10,7 @@ mod connection;
 mod id;
 mod notes;
 mod observer;
+mod recording;
 mod shadow;
 mod sharing;
 

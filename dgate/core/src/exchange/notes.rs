@@ -2,6 +2,7 @@
 //! is no error.
 
 use super::Exchange;
+use crate::timeline::{Context, Timeline};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -10,6 +11,9 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) trace: Option<[u8; 32]>,
+    pub(super) timeline: Option<Box<Timeline>>,
+    /// Present if the gateway exports traces.
+    pub(super) context: Option<Box<Context>>,
     attempt: Mutex<Option<LastAttempt>>,
     refusal: OnceLock<Box<str>>,
     counts_consumer: AtomicBool,

@@ -16,6 +16,7 @@ mod request_handler;
 mod request_modifier;
 mod response_modifier;
 mod single;
+mod timed;
 
 pub use error_handler::{ErrorHandler, ErrorHandlerLayer};
 pub use fetch_upstream::{FetchUpstream, FetchUpstreamLayer};

@@ -3,6 +3,7 @@
 //! The two modifiers and the error handler run here. `request_handler` and `fetch_upstream` are recorded in the
 //! exchange and run at the end of the stack, so that all request modifiers have run by then.
 
+use super::timed::Timed;
 use super::{Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, request_handler};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
@@ -12,7 +13,7 @@ use crate::pipeline::{Answer, Inner, Pipeline};
 use crate::reply::{Handled, is_early, is_for_error, take_error};
 use futures_util::FutureExt;
 use std::future::{Future, ready};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tower_layer::Layer;
 
 /// The layer for an `Arc<dyn Hooks>`. Hooks that are not implemented cost nothing.
@@ -38,31 +39,71 @@ use tower_layer::Layer;
 /// # }
 /// ```
 #[derive(Clone)]
-pub struct ModuleLayer(Arc<dyn Hooks>);
+pub struct ModuleLayer {
+    hooks: Arc<dyn Hooks>,
+    /// The first word in the names of its spans.
+    kind: &'static str,
+}
 
 impl ModuleLayer {
     /// Creates the layer.
     pub fn new(hooks: impl Hooks) -> Self {
-        Self(Arc::new(hooks))
+        Self::shared(Arc::new(hooks))
     }
 
     /// Creates the layer from shared hooks.
     pub fn shared(hooks: Arc<dyn Hooks>) -> Self {
-        Self(hooks)
+        let kind = "module";
+        Self { hooks, kind }
+    }
+
+    pub(crate) fn of_plugin(hooks: Arc<dyn Hooks>) -> Self {
+        let kind = "plugin";
+        Self { hooks, kind }
     }
 }
 
 impl<S: Inner> Layer<S> for ModuleLayer {
     type Service = Pipeline;
     fn layer(&self, inner: S) -> Pipeline {
-        let points = self.0.points();
-        let handles = points.contains(HookSet::REQUEST_HANDLER);
-        Pipeline::of(Module {
-            inner: Pipeline::new(inner),
-            hooks: self.0.clone(),
-            points,
-            handler: handles.then(|| request_handler::handler_of(self.0.clone())),
+        Pipeline::of(Versions {
+            plain: Module::new(self.hooks.clone(), Pipeline::new(inner)),
+            timed: OnceLock::new(),
+            kind: self.kind,
         })
+    }
+}
+
+/// A module without and with spans. Other requests than the recorded ones therefore have none in their futures.
+struct Versions {
+    plain: Module,
+    /// Kept, because the exchange recognizes a handler by its address.
+    timed: OnceLock<Box<Module>>,
+    kind: &'static str,
+}
+
+impl Versions {
+    #[cold]
+    fn timed(&self) -> &Module {
+        self.timed.get_or_init(|| {
+            let (hooks, kind) = (self.plain.hooks.clone(), self.kind);
+            let timed = Arc::new(Timed { hooks, kind });
+            Box::new(Module::new(timed, self.plain.inner.clone()))
+        })
+    }
+}
+
+impl Answer for Versions {
+    fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let module = match ctx.timeline() {
+            None => &self.plain,
+            Some(_) => self.timed(),
+        };
+        module.answer_in(ctx, req)
     }
 }
 
@@ -171,6 +212,17 @@ async fn way_out(
 }
 
 impl Module {
+    fn new(hooks: Arc<dyn Hooks>, inner: Pipeline) -> Self {
+        let points = hooks.points();
+        let handles = points.contains(HookSet::REQUEST_HANDLER);
+        Self {
+            inner,
+            handler: handles.then(|| request_handler::handler_of(hooks.clone())),
+            hooks,
+            points,
+        }
+    }
+
     /// Runs the guard. A guard without a `request_modifier` must decide every request.
     fn guard(&self, ctx: &Exchange, req: &mut Request) -> Flow<Guard> {
         let error = match catch_panic(|| self.hooks.guard(ctx, req))? {
@@ -284,6 +336,6 @@ async fn handle_error(
 
 impl std::fmt::Debug for ModuleLayer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ModuleLayer({})", self.0.name())
+        write!(f, "ModuleLayer({})", self.hooks.name())
     }
 }

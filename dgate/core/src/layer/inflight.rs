@@ -124,12 +124,21 @@ impl Inflight {
     async fn enter_for(&self, ctx: &Exchange) -> Result<Option<Place>, Error> {
         let terms = self.allowance.terms(|| ctx.is_candidate());
         if !ctx.is_shadow() {
-            let since = (self.config.queue > 0).then(Instant::now);
-            let place = self.enter_on(terms).await?;
-            if let Some(since) = since {
-                ctx.add_queued(since.elapsed());
+            let waiting = (self.config.queue > 0)
+                .then(|| (Instant::now(), ctx.time("queue", "max_inflight")));
+            let place = self.enter_on(terms).await;
+            if let Some((since, timing)) = waiting {
+                if let Some(mut timing) = timing {
+                    if let Err(error) = &place {
+                        timing.fail(error.kind());
+                    }
+                    timing.end();
+                }
+                if place.is_ok() {
+                    ctx.add_queued(since.elapsed());
+                }
             }
-            return Ok(Some(place));
+            return place.map(Some);
         }
         if self.places.has_room(terms) {
             return Ok(None);

@@ -32,6 +32,7 @@ mod file;
 mod records;
 mod secret_key;
 mod setup;
+mod timed;
 
 pub use file::WatchedFile;
 pub use records::{Record, RecordEvent, Records, Subscription};
@@ -181,7 +182,7 @@ impl FieldError {
 impl ModuleLayer {
     /// Creates the layer for a native plugin, without the plugin's own layer ([`Plugin::layer`]).
     pub fn plugin<P: Plugin>(plugin: P) -> Self {
-        Self::new(PluginHooks(plugin))
+        Self::of_plugin(Arc::new(PluginHooks(plugin)))
     }
 }
 
@@ -274,10 +275,10 @@ impl Layer<Pipeline> for Plugged {
     fn layer(&self, inner: Pipeline) -> Pipeline {
         let inner = match self.hooks.points() {
             HookSet::NONE => inner,
-            _ => ModuleLayer::shared(self.hooks.clone()).layer(inner),
+            _ => ModuleLayer::of_plugin(self.hooks.clone()).layer(inner),
         };
         match &self.layer {
-            Some(own) => own.layer(inner),
+            Some(own) => timed::around(own, self.hooks.clone(), inner),
             None => inner,
         }
     }

@@ -118,7 +118,17 @@ impl Upstream {
 
     /// Sends a request to this target, as a separate exchange.
     pub fn send_to(&self, target: Target, req: Request) -> BoxFuture<Result<Response, BoxError>> {
-        let ctx = Exchange::new(Client::default());
+        self.send_in(Exchange::new(Client::default()), target, req)
+    }
+
+    /// Like [`Self::send_to`], with a new exchange of the caller.
+    #[doc(hidden)]
+    pub fn send_in(
+        &self,
+        ctx: Exchange,
+        target: Target,
+        req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
         ctx.set_target(Some(target));
         self.answer_in(ctx, req)
     }
@@ -130,7 +140,18 @@ impl Upstream {
         req: Request,
         client: Exchange,
     ) -> BoxFuture<Result<Response, BoxError>> {
-        let ctx = Exchange::new(Client::default());
+        self.upgrade_in(Exchange::new(Client::default()), target, req, client)
+    }
+
+    /// Like [`Self::upgrade_to`], with a new exchange of the caller.
+    #[doc(hidden)]
+    pub fn upgrade_in(
+        &self,
+        ctx: Exchange,
+        target: Target,
+        req: Request,
+        client: Exchange,
+    ) -> BoxFuture<Result<Response, BoxError>> {
         ctx.set_target(Some(target));
         client.pass_upgrade(&ctx);
         if let Some(guard) = client.vars().get::<TunnelGuard>() {

@@ -20,6 +20,7 @@ mod certificates;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod credentials;
+mod debug_token;
 mod diff;
 mod export;
 mod health;
@@ -153,6 +154,9 @@ endpoints! {
         { .with_any_method().without_state() };
     /// Read counters and latencies since the start
     STATS = GET "/api/v1/stats", Read, stats::stats(NoQuery) -> Stats { .without_state() };
+    /// Create a debug token, with which requests get `Server-Timing`
+    DEBUG_TOKEN = POST "/api/v1/explain/token", Read, debug_token::create(DebugTokenQuery) -> DebugToken
+        { .fails_with(&[400, 503]) };
     /// Read recent log lines, or follow the log
     LOGS = GET "/api/v1/logs", Read, logs::logs(LogQuery) {
         .gives(200, Json(PageOf(&Object))).gives(200, Other("text/event-stream"))

@@ -5,7 +5,9 @@
 //! new field of a request is not sent while it has its default.
 
 mod bodies;
+mod debug_token;
 mod queries;
 
 pub(crate) use bodies::*;
+pub(crate) use debug_token::*;
 pub(crate) use queries::*;

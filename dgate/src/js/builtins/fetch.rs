@@ -217,12 +217,14 @@ impl Work {
         }
         let client = &self.owner.module.services.client;
         let upgrade = self.upgrade.clone();
+        let own =
+            (self.owner.exchange()).subrequest(&self.owner.module.name, request.headers_mut());
         let sent = match upgrade.and_then(|(of, protocol)| Some((of.upgrade()?, protocol))) {
             Some((exchange, protocol)) => {
                 framing::upgrade(request.headers_mut(), protocol);
-                client.upgrade_to(target, request, exchange)
+                client.upgrade_in(own, target, request, exchange)
             }
-            None => client.send_to(target, request),
+            None => client.send_in(own, target, request),
         };
         sent.await.map_err(|error| {
             let error = Error::classify(error);

@@ -4,6 +4,7 @@
 //! `log.level` changes. A disabled line costs only the check of a flag.
 
 use crate::config::LogLevel;
+use dgate_core::layer::trace::policy::DEBUG_TARGET;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tracing::Metadata;
 use tracing::level_filters::LevelFilter;
@@ -37,6 +38,7 @@ pub(super) struct ByTarget(fn(&str) -> LevelFilter);
 impl ByTarget {
     /// The filter for stderr.
     pub(super) const WRITTEN: Self = Self(|target| match level() {
+        _ if target == DEBUG_TARGET => LevelFilter::DEBUG,
         level if !target.starts_with("openraft") => level,
         // It reports each lost message as an error. `dgate::cluster` has what matters.
         LevelFilter::TRACE | LevelFilter::DEBUG => LevelFilter::INFO,
@@ -46,6 +48,7 @@ impl ByTarget {
     /// The filter for the lines in memory, independent of stderr.
     pub(super) const KEPT: Self = Self(|target| match target {
         "dgate::module" => level().max(LevelFilter::DEBUG),
+        DEBUG_TARGET => LevelFilter::DEBUG,
         _ if target.starts_with("dgate") => LevelFilter::WARN,
         _ => LevelFilter::OFF,
     });

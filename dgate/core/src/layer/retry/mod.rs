@@ -20,6 +20,7 @@ use crate::pipeline::step::{self, Call, SingleAttempt, Step, Tower};
 use crate::pipeline::timer::{Timer, run_within};
 use crate::rate::Rate;
 use crate::reply::take_error;
+use crate::timeline::Timing;
 use http::Method;
 #[doc(hidden)]
 pub use policy::retry_after;
@@ -137,7 +138,7 @@ impl<X: Send, S: Step<X>> Step<X> for Retry<S> {
                     None => return result.map_err(|error| error.after(tries.made).into()),
                 }
             };
-            wait(pause).await;
+            wait(pause, &call.ctx).await;
         }
     }
 }
@@ -168,13 +169,15 @@ where
             return result.map_err(|error| error.after(tries.made));
         };
         drop(result);
-        wait(pause).await;
+        wait(pause, ctx).await;
     }
 }
 
-async fn wait(pause: Duration) {
+async fn wait(pause: Duration, ctx: &Exchange) {
     if !pause.is_zero() {
+        let timing = ctx.time("backoff", "");
         tokio::time::sleep(pause).await;
+        timing.into_iter().for_each(Timing::end);
     }
 }
 

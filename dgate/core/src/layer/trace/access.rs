@@ -9,6 +9,7 @@ use super::policy;
 use crate::body::{Request, observe};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
+use crate::timeline::Timeline;
 use http::{HeaderValue, StatusCode, Version, header};
 use http_body::Body as _;
 use std::borrow::Cow;
@@ -47,6 +48,8 @@ pub enum Text {
     Route,
     Consumer,
     Service,
+    Span,
+    Timing,
     Endpoint,
 }
 
@@ -196,12 +199,22 @@ impl AccessRecord {
         self.keep(Text::Detail, detail.as_bytes());
     }
 
+    #[cold]
+    fn add_timeline(&mut self, timeline: &Timeline) {
+        if let Some(context) = timeline.sampled() {
+            self.keep(Text::Span, context.span_digits());
+        }
+        if timeline.has_token() {
+            self.keep(Text::Timing, timeline.server_timing().as_bytes());
+        }
+    }
+
     /// Completes the record and logs it.
     pub(super) fn write(mut self: Box<Self>, ctx: &Exchange, outcome: Outcome) {
         let refusal = ctx.noted_refusal();
         let failed =
             || outcome.error.is_some() || outcome.status.as_u16() >= 400 || refusal.is_some();
-        if !policy::takes(failed) {
+        if !policy::takes(failed) && !ctx.has_debug_token() {
             return;
         }
         if let Some(refusal) = refusal {
@@ -210,6 +223,9 @@ impl AccessRecord {
         self.keep(Text::Id, ctx.id_value().as_bytes());
         if let Some(trace) = ctx.trace_id() {
             self.keep(Text::Trace, &trace);
+        }
+        if let Some(timeline) = ctx.timeline() {
+            self.add_timeline(timeline);
         }
         if let Some(route) = ctx.route() {
             self.keep(Text::Namespace, route.namespace.as_bytes());
@@ -272,6 +288,8 @@ impl AccessRecord {
             user_agent = text(Text::UserAgent).as_deref(),
             referer = text(Text::Referer).as_deref(),
             trace_id = text(Text::Trace).as_deref(),
+            span_id = text(Text::Span).as_deref(),
+            timing = text(Text::Timing).as_deref(),
             "{}",
             Self::MESSAGE
         );
@@ -313,6 +331,8 @@ impl AccessRecord {
             "user_agent" Text self.raw(Text::UserAgent);
             "referer" Text self.raw(Text::Referer);
             "trace_id" Text self.raw(Text::Trace);
+            "span_id" Text self.raw(Text::Span);
+            "timing" Text self.raw(Text::Timing);
         }
     }
 

@@ -26,12 +26,18 @@ pub(super) struct Failed<'a> {
 
 /// Writes a record with the fields of the request, and further ones.
 macro_rules! record {
-    ($failed:expr, $level:expr, $kind:expr, $error:expr, $message:literal $(, $($name:ident).+ = $value:expr)*) => {
+    ($failed:expr, $level:expr, $($rest:tt)*) => {
+        match $failed.ctx.has_debug_token() {
+            true => record!(@ policy::DEBUG_TARGET, $failed, $level, $($rest)*),
+            false => record!(@ "dgate_core::layer::trace", $failed, $level, $($rest)*),
+        }
+    };
+    (@ $target:expr, $failed:expr, $level:expr, $kind:expr, $error:expr, $message:literal $(, $($name:ident).+ = $value:expr)*) => {
         // Not `tracing::enabled!` first: if no event follows it, a filter of a layer drops the next event of the thread.
         if let Some(suppressed) = $failed.admit($level, $kind) {
             let ctx = $failed.ctx;
             tracing::event!(
-                target: "dgate_core::layer::trace",
+                target: $target,
                 $level,
                 {
                     "exchange.id" = ctx.id(),
@@ -87,10 +93,10 @@ impl Failed<'_> {
         record!(self, Level::WARN, kind, cause, "response body incomplete");
     }
 
-    /// See [`Rate::admit`]. Somebody who turns on `debug` wants all records.
+    /// See [`Rate::admit`]. Somebody who turns on `debug`, or sends a debug token, wants all records.
     fn admit(&self, level: Level, kind: ErrorKind) -> Option<u64> {
         static RATES: [Rate; LIMITS] = [const { Rate::new(PER_SECOND) }; LIMITS];
-        if level == Level::DEBUG {
+        if level == Level::DEBUG || self.ctx.has_debug_token() {
             return Some(0);
         }
         let route = self.ctx.route();

@@ -12,12 +12,14 @@ pub mod policy;
 mod rejected;
 #[doc(hidden)]
 pub mod shutdown;
+mod span;
 
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, random_u128, write_hex};
 use crate::pipeline::Inner;
 use crate::reply::{problem, problem_exposed};
+use crate::timeline::{self, Tracer};
 use access::{AccessRecord, Outcome, Text};
 use axum_core::response::IntoResponse;
 use bytes::Bytes;
@@ -36,7 +38,7 @@ use tower_service::Service;
 /// `x-request-id`.
 pub const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// `traceparent`.
-pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+pub const TRACEPARENT: HeaderName = timeline::TRACEPARENT;
 
 /// Builds [`Trace`].
 ///
@@ -138,6 +140,34 @@ where
 /// Creates the exchange of a request. Keeps valid values of the request id and the trace context, creates missing ones,
 /// and sets both headers.
 pub fn begin(req: &mut Request, client: Client) -> Exchange {
+    identify(req, client, |_, _| {})
+}
+
+/// Like [`begin`], and gives the exchange a timeline if it is sampled or has a valid debug token.
+#[doc(hidden)]
+pub fn begin_recorded(
+    req: &mut Request,
+    client: Client,
+    tracer: Option<&Tracer>,
+    has_token: bool,
+) -> Exchange {
+    let mut context = None;
+    let ctx = identify(req, client, |parent, is_inherited| {
+        context = timeline::Context::new(parent).map(|context| (context, is_inherited));
+    });
+    match context {
+        Some(context) => span::begin(ctx, req, context, tracer, has_token),
+        None => ctx,
+    }
+}
+
+/// `inspect` gets the valid `traceparent`, and whether it came with the request.
+#[inline(always)]
+fn identify(
+    req: &mut Request,
+    client: Client,
+    inspect: impl FnOnce(&HeaderValue, bool),
+) -> Exchange {
     let headers = req.headers_mut();
     let (id, trace) = match headers.get(&X_REQUEST_ID) {
         // A copy, because a clone would keep the read buffer of the connection until the exchange ends.
@@ -161,15 +191,17 @@ pub fn begin(req: &mut Request, client: Client) -> Exchange {
             traceparent(known.unwrap_or_else(random_u128))
         }))
     };
-    let parent = match headers.entry(TRACEPARENT) {
+    let (parent, is_inherited) = match headers.entry(TRACEPARENT) {
         Entry::Occupied(mut known) => {
-            if !valid_traceparent(known.get().as_bytes()) {
+            let is_valid = valid_traceparent(known.get().as_bytes());
+            if !is_valid {
                 known.insert(trace());
             }
-            known.into_mut()
+            (known.into_mut(), is_valid)
         }
-        Entry::Vacant(absent) => absent.insert(trace()),
+        Entry::Vacant(absent) => (absent.insert(trace()), false),
     };
+    inspect(parent, is_inherited);
     let trace_id = parent.as_bytes().get(3..35);
     let trace_id = trace_id.and_then(|id| id.try_into().ok());
     Exchange::with_id(id, client).with_trace(trace_id)
@@ -238,7 +270,8 @@ pub struct Record {
 impl Record {
     /// Starts the record. It keeps more than the method and the path only if access records are logged.
     pub fn new(ctx: Exchange, req: &Request) -> Self {
-        let access = AccessRecord::is_wanted().then(|| AccessRecord::begin(req));
+        let is_wanted = AccessRecord::is_wanted() || ctx.has_debug_token();
+        let access = is_wanted.then(|| AccessRecord::begin(req));
         let line = || {
             [req.method().as_str(), " ", req.uri().path()]
                 .concat()
@@ -398,17 +431,20 @@ impl Record {
         of_candidate
             .or(route.map(|r| &r.metrics))
             .unwrap_or(&UNROUTED)
-            .ended(status, bytes, latency, error, || ctx.trace_id());
+            .ended(status, bytes, latency, error, || ctx.exemplar());
         ctx.count_for_consumer(status);
+        let outcome = || Outcome {
+            status,
+            bytes,
+            latency,
+            rollout,
+            error,
+        };
+        if let Some(timeline) = ctx.timeline() {
+            span::end(timeline, ctx, &outcome());
+        }
         if let Some(access) = self.access.take() {
-            let outcome = Outcome {
-                status,
-                bytes,
-                latency,
-                rollout,
-                error,
-            };
-            access.write(ctx, outcome);
+            access.write(ctx, outcome());
         }
     }
 }

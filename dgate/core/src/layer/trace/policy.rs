@@ -8,6 +8,9 @@ use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering::Relaxed};
 
+/// The target of the records that a debug token causes. The binary writes them at every level.
+pub const DEBUG_TARGET: &str = "dgate::debug";
+
 /// All requests, in hundredths of a percent.
 pub const ALL: u32 = 10_000;
 /// The value of [`SHARE`] without an access log.

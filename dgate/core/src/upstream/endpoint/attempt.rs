@@ -3,6 +3,7 @@
 use super::Endpoint;
 use super::state::Admission;
 use crate::body::{Response, Upload};
+use crate::timeline::Timing;
 use crate::upstream::client::{Outgoing, Sent, Stream};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -27,12 +28,14 @@ pub(crate) struct Attempt {
     pub(super) is_balanced: bool,
     /// Present if the endpoint has state. It is boxed because most do not.
     pub(super) admission: Option<Box<Admission>>,
-    /// If the attempt is dropped after this time, its client has given up or the timeout of the request has passed, and
+    /// If the attempt is dropped after this many microseconds, its client has given up or the timeout of the request has passed, and
     /// the endpoint has left it unanswered. `None` for a copy, and after the result is recorded.
-    pub(super) long_wait: Option<Duration>,
+    pub(super) long_wait: Option<u32>,
     /// Whether the timeout of the request has cut the attempt off.
     pub(super) is_cut: bool,
     pub(super) upload: Upload,
+    /// Present if the exchange is recorded, until the attempt has its result.
+    pub(crate) timing: Option<Timing>,
 }
 
 impl Attempt {
@@ -56,7 +59,7 @@ impl Drop for Attempt {
         let Some(long) = self.long_wait.filter(|_| !self.upload.is_awaited()) else {
             return;
         };
-        let waited = self.begun.elapsed();
+        let (waited, long) = (self.begun.elapsed(), Duration::from_micros(long.into()));
         if waited >= long && self.has_alternatives {
             self.endpoint.reach.unanswered(self.begun);
         }

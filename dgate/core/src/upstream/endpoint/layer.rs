@@ -5,6 +5,7 @@ use super::attempt::Attempt;
 use super::choose::{Tried, admit};
 use super::current::Endpoints;
 use super::reach::{self, Reach};
+use super::span;
 use crate::body::{BoxError, Response, hold};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::{Destination, Exchange, LastAttempt};
@@ -25,7 +26,8 @@ pub(crate) struct BalanceLayer {
     endpoints: Arc<Endpoints>,
     /// The policy of the retries further out.
     retry: Option<Arc<RetryPolicy>>,
-    long_wait: Duration,
+    /// In microseconds, which keeps the future of a request small.
+    long_wait: u32,
 }
 
 /// What one attempt leaves to the next.
@@ -44,6 +46,9 @@ impl Progress {
         if attempt.long_wait.is_some() {
             attempt.is_cut = true;
             note_end(ctx, Instant::now());
+        }
+        if let Some(timing) = attempt.timing.take() {
+            span::failed(timing, error);
         }
         if let Some(admission) = attempt.admission.take() {
             admission.end(Err(error), &endpoints.current().list);
@@ -95,7 +100,7 @@ impl BalanceLayer {
         Self {
             endpoints,
             retry,
-            long_wait,
+            long_wait: long_wait.as_micros().try_into().unwrap_or(u32::MAX),
         }
     }
 
@@ -116,7 +121,9 @@ impl BalanceLayer {
         let has_alternatives = set.list.len() > 1;
         let request = last.as_mut().and_then(|last| last.request.take());
         let begun = Instant::now();
-        if policy::is_on() {
+        let timing = (ctx.timeline())
+            .and_then(|all| span::begin(all, call, &endpoint.peer.target, is_balanced));
+        if is_logged(ctx) {
             *ctx.last_attempt() = Some(LastAttempt {
                 endpoint: endpoint.clone(),
                 configured: is_balanced,
@@ -137,6 +144,7 @@ impl BalanceLayer {
             long_wait: (!ctx.is_shadow()).then_some(self.long_wait),
             is_cut: false,
             upload: call.upload.clone(),
+            timing,
         }))
     }
 
@@ -151,6 +159,9 @@ impl BalanceLayer {
         let (ctx, endpoint, status) = (&call.ctx, &*attempt.endpoint, response.status());
         let at = attempt.answered.unwrap_or_else(Instant::now);
         note_end(ctx, at);
+        if let Some(timing) = attempt.timing.take() {
+            span::answered(timing, response);
+        }
         let reach = (!ctx.is_shadow()).then_some(&*endpoint.reach);
         // A 429 concerns the client, not the endpoint, unless the service retries this status.
         let is_busy = status == StatusCode::SERVICE_UNAVAILABLE
@@ -204,6 +215,9 @@ impl BalanceLayer {
             error = Error::new(ErrorKind::ConnectTimeout)
                 .with_cause(error.cause_text().unwrap_or_default());
         }
+        if let Some(timing) = attempt.timing.take() {
+            span::failed(timing, &error);
+        }
         if error.unsent() {
             if !ctx.is_shadow() && client::is_their_doing(&error) {
                 self.endpoints.refused(endpoint, &error);
@@ -233,10 +247,16 @@ impl BalanceLayer {
     }
 }
 
+/// Whether the exchange may get an access record.
+#[inline]
+fn is_logged(ctx: &Exchange) -> bool {
+    policy::is_on() || ctx.has_debug_token()
+}
+
 /// Records the end of an attempt for the access log.
 #[inline]
 fn note_end(ctx: &Exchange, at: Instant) {
-    if policy::is_on()
+    if is_logged(ctx)
         && let Some(last) = &mut *ctx.last_attempt()
     {
         last.ended = Some(at);

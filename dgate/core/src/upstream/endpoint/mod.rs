@@ -9,6 +9,7 @@ mod health;
 mod layer;
 mod reach;
 mod set;
+mod span;
 mod state;
 
 pub use balance::{Balancing, HashKey, LoadBalancerConfig};

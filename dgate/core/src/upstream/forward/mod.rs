@@ -60,6 +60,9 @@ impl ForwardLayer {
         if !request.keeps_host {
             request.headers.insert(HOST, attempt.endpoint.host.clone());
         }
+        if let Some(timing) = &attempt.timing {
+            timing.propagate(&mut request.headers);
+        }
         Ok(())
     }
 

@@ -1,0 +1,128 @@
+//! The span of an exchange: whether there is one, and what it says about the request and the response.
+
+use super::access::Outcome;
+use super::policy;
+use crate::body::Request;
+use crate::error::ErrorKind;
+use crate::exchange::Exchange;
+use crate::timeline::{Context, Kind, Span, TRACESTATE, Timeline, Tracer};
+use http::header::USER_AGENT;
+use http::uri::Authority;
+
+const PATH: &str = "url.path";
+
+/// Gives a new exchange its timeline, if it is sampled or has a debug token. `is_inherited`: the context came with the
+/// request. A request that is not sampled keeps its `traceparent`, so that the trace has no gap.
+pub(super) fn begin(
+    ctx: Exchange,
+    req: &mut Request,
+    (mut context, is_inherited): (Context, bool),
+    tracer: Option<&Tracer>,
+    has_token: bool,
+) -> Exchange {
+    match tracer {
+        Some(_) if is_inherited => context.keep_state(req.headers()),
+        // It belongs to another trace.
+        Some(_) => drop(req.headers_mut().remove(TRACESTATE)),
+        None => {}
+    }
+    let sampler = tracer.filter(|tracer| has_token || tracer.samples(&context, is_inherited));
+    if sampler.is_none() && !has_token {
+        return ctx.with_timeline(None, tracer.map(|_| context));
+    }
+    let mut root = of_request(&ctx, req);
+    root.parent = is_inherited.then(|| context.span_id());
+    let timeline = Timeline::new(root, &context, ctx.started(), sampler, has_token);
+    let own = timeline.sampled().cloned();
+    // For hooks that read the header, and for copies of the request.
+    own.iter().for_each(|own| own.update(req.headers_mut()));
+    ctx.with_timeline(Some(timeline), own)
+}
+
+/// The query is left out, because it may contain credentials.
+fn of_request(ctx: &Exchange, req: &Request) -> Span {
+    let mut span = Span {
+        kind: Kind::Server,
+        attributes: Vec::with_capacity(20),
+        ..Span::default()
+    };
+    span.set_method(req.method());
+    span.set_version(req.version());
+    span.add_text(PATH, req.uri().path());
+    let client = ctx.client();
+    let address = client.address.as_ref();
+    let https = address.map_or(client.tls.is_some(), |address| address.https);
+    span.add_text("url.scheme", if https { "https" } else { "http" });
+    if let Some(Ok(host)) = address.map(|address| Authority::try_from(address.host.as_bytes())) {
+        span.add_text("server.address", host.host().trim_matches(['[', ']']));
+        let default = if https { 443 } else { 80 };
+        span.add_number("server.port", host.port_u16().unwrap_or(default));
+    }
+    if let Some(ip) = ctx.client_ip().and_then(policy::address) {
+        span.add_text("client.address", &ip.to_string());
+    }
+    if let Some(agent) = req.headers().get(USER_AGENT) {
+        let agent = String::from_utf8_lossy(agent.as_bytes());
+        span.add_text("user_agent.original", &agent);
+    }
+    span.add_text("dgate.exchange.id", ctx.id());
+    span
+}
+
+#[cold]
+pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
+    timeline.end(|span| {
+        if let Some(kind) = outcome.error {
+            span.set_error(kind);
+        }
+        // The status of a client that has left exists only in the log.
+        let closed = ErrorKind::ClientClosed;
+        if (outcome.error, outcome.status) != (Some(closed), closed.status()) {
+            span.set_status(outcome.status);
+            span.add_number("http.response.body.size", outcome.bytes);
+        }
+        if let Some(namespace) = ctx.namespace() {
+            span.add_text("dgate.namespace", &namespace);
+        }
+        if let Some(route) = ctx.route() {
+            if let Some(pattern) = pattern(&route.paths, span.text(PATH).unwrap_or_default()) {
+                let method = std::mem::take(&mut span.name);
+                span.set_name(&[&method, pattern]);
+                span.add_text("http.route", pattern);
+            }
+            span.add_text("dgate.route", &route.name);
+            if let Some(service) = &route.service {
+                span.add_text("dgate.service", service);
+            }
+        }
+        if let Some(who) = ctx.identity() {
+            span.add_text("dgate.consumer", &who.name);
+        }
+        span.add_number("dgate.revision", ctx.revision());
+        if let Some(rollout) = outcome.rollout {
+            span.add_number("dgate.rollout", rollout);
+        }
+    });
+}
+
+/// The pattern of a route that names a request. The router does not keep it, because that would cost every request.
+/// Among several, it is the one that has the most segments in common with the path.
+fn pattern<'a>(patterns: &'a [String], path: &str) -> Option<&'a str> {
+    let likeness = |pattern: &&String| {
+        let (mut segments, mut same) = (path.split('/'), 0);
+        for wanted in pattern.split('/') {
+            if wanted == "**" || wanted.starts_with("{*") {
+                return Some((same, false));
+            }
+            match segments.next()? {
+                segment if segment == wanted => same += 1,
+                _ if wanted.contains(['{', '*']) => {}
+                _ => return None,
+            }
+        }
+        segments.all(str::is_empty).then_some((same, true))
+    };
+    // Of equal ones, this returns the last that it sees.
+    let best = patterns.iter().rev().max_by_key(likeness);
+    best.map(String::as_str)
+}

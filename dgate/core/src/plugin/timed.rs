@@ -1,0 +1,89 @@
+//! Gives the own layer of a plugin a span. It lasts until the layer passes the request on, or responds itself.
+
+use crate::body::{BoxError, BoxFuture, Request, Response};
+use crate::error::ErrorKind;
+use crate::exchange::Exchange;
+use crate::hook::Hooks;
+use crate::pipeline::{Answer, Pipeline, PipelineLayer};
+use crate::timeline::Timing;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+use tower_layer::Layer;
+
+type Answering = BoxFuture<Result<Response, BoxError>>;
+
+/// Puts the layer of `plugin` around `inner`.
+pub(super) fn around(layer: &PipelineLayer, plugin: Arc<dyn Hooks>, inner: Pipeline) -> Pipeline {
+    let layer = layer.layer(Pipeline::of(Exit(inner)));
+    Pipeline::of(Entrance { layer, plugin })
+}
+
+/// The span of the layer that has the request, in the variables of the exchange. The future of that layer owns it.
+#[derive(Clone)]
+struct Inside(Weak<Mutex<Option<Timing>>>);
+
+struct Entrance {
+    layer: Pipeline,
+    plugin: Arc<dyn Hooks>,
+}
+
+impl Entrance {
+    #[cold]
+    fn timed(&self, ctx: Exchange, req: Request) -> Answering {
+        let timing = Arc::new(Mutex::new(ctx.time("plugin", self.plugin.name())));
+        ctx.vars().insert(Inside(Arc::downgrade(&timing)));
+        let answer = self.layer.answer_in(ctx, req);
+        Box::pin(async move {
+            let result = answer.await;
+            let timing = timing.lock().take();
+            if let Some(mut timing) = timing {
+                if let Err(error) = &result {
+                    timing.fail(ErrorKind::of(&**error).unwrap_or(ErrorKind::Internal));
+                }
+                timing.end();
+            }
+            result
+        })
+    }
+}
+
+impl Answer for Entrance {
+    fn answer(&self, req: Request) -> Answering {
+        match Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
+            Some(ctx) => self.timed(ctx.clone(), req),
+            None => self.layer.answer(req),
+        }
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> Answering {
+        match ctx.timeline().is_some() {
+            true => self.timed(ctx, req),
+            false => self.layer.answer_in(ctx, req),
+        }
+    }
+}
+
+struct Exit(Pipeline);
+
+#[cold]
+fn leave(ctx: &Exchange) {
+    let inside = ctx.vars().remove::<Inside>();
+    let timing = inside.and_then(|inside| inside.0.upgrade()?.lock().take());
+    timing.into_iter().for_each(Timing::end);
+}
+
+impl Answer for Exit {
+    fn answer(&self, req: Request) -> Answering {
+        if let Some(ctx) = Exchange::of(&req).filter(|ctx| ctx.timeline().is_some()) {
+            leave(ctx);
+        }
+        self.0.answer(req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> Answering {
+        if ctx.timeline().is_some() {
+            leave(&ctx);
+        }
+        self.0.answer_in(ctx, req)
+    }
+}

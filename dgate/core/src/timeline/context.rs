@@ -1,0 +1,121 @@
+//! The trace context of a request (<https://www.w3.org/TR/trace-context/>), as the gateway passes it on.
+
+use data_encoding::HEXLOWER;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use std::ops::Range;
+
+pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+pub(crate) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+
+const TRACE: Range<usize> = 3..35;
+const SPAN: Range<usize> = 36..52;
+const LENGTH: usize = 55;
+/// A longer `tracestate` still reaches the upstream, but no span and no `fetch`.
+const LONGEST_STATE: usize = 512;
+
+#[derive(Clone)]
+pub(crate) struct Context {
+    /// A valid `traceparent` of version 0.
+    parent: [u8; LENGTH],
+    state: Option<HeaderValue>,
+}
+
+impl Context {
+    /// `parent` must be valid. The additional fields of later versions are left out.
+    pub(crate) fn new(parent: &HeaderValue) -> Option<Self> {
+        let mut parent: [u8; LENGTH] = *parent.as_bytes().first_chunk()?;
+        parent[..2].copy_from_slice(b"00");
+        Some(Self {
+            parent,
+            state: None,
+        })
+    }
+
+    /// Copies the `tracestate` of a request, which may have several lines.
+    pub(crate) fn keep_state(&mut self, headers: &HeaderMap) {
+        let mut state = Vec::new();
+        for line in headers.get_all(TRACESTATE) {
+            if !state.is_empty() && !line.is_empty() {
+                state.push(b',');
+            }
+            state.extend_from_slice(line.as_bytes());
+        }
+        if (1..=LONGEST_STATE).contains(&state.len()) {
+            self.state = HeaderValue::try_from(state).ok();
+        }
+    }
+
+    pub(crate) fn is_sampled(&self) -> bool {
+        self.flags() & 1 == 1
+    }
+
+    /// The flags that version 0 defines: sampled (1) and random (2).
+    fn flags(&self) -> u8 {
+        let digit = char::from(self.parent[LENGTH - 1]).to_digit(16);
+        digit.unwrap_or(0) as u8 & 3
+    }
+
+    /// The last 16 digits of the trace id. The ids of some tracers have only zeros before them.
+    pub(super) fn last_digits(&self) -> u128 {
+        let digits = self.parent[TRACE].last_chunk();
+        digits.map_or(0, |digits| u128::from_le_bytes(*digits))
+    }
+
+    pub(super) fn trace_id(&self) -> [u8; 16] {
+        decode(&self.parent[TRACE])
+    }
+
+    pub(crate) fn span_id(&self) -> [u8; 8] {
+        decode(&self.parent[SPAN])
+    }
+
+    /// The span id in hex digits.
+    pub(crate) fn span_digits(&self) -> &[u8] {
+        &self.parent[SPAN]
+    }
+
+    pub(super) fn state(&self) -> Option<&str> {
+        self.state.as_ref()?.to_str().ok()
+    }
+
+    /// The context for the children of a sampled span.
+    pub(crate) fn below(&self, span: [u8; 8]) -> Self {
+        let mut own = self.clone();
+        HEXLOWER.encode_mut(&span, &mut own.parent[SPAN]);
+        own.parent[LENGTH - 2..].copy_from_slice(&[b'0', b'0' + (self.flags() | 1)]);
+        own
+    }
+
+    /// Replaces a `traceparent` of the same trace. A hook that has removed the header, or has set another trace, decides.
+    pub(crate) fn update(&self, headers: &mut HeaderMap) {
+        let known = headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
+        if known.and_then(|known| known.get(TRACE)) == Some(&self.parent[TRACE]) {
+            self.set_parent(headers);
+        }
+    }
+
+    /// Adds both headers to a request without a trace.
+    pub(crate) fn add(&self, headers: &mut HeaderMap) {
+        if headers.contains_key(TRACEPARENT) {
+            return;
+        }
+        self.set_parent(headers);
+        if let Some(state) = &self.state {
+            let _ = headers.try_insert(TRACESTATE, state.clone());
+        }
+    }
+
+    fn set_parent(&self, headers: &mut HeaderMap) {
+        if let Ok(value) = HeaderValue::from_bytes(&self.parent) {
+            // Fails only if the map is full.
+            let _ = headers.try_insert(TRACEPARENT, value);
+        }
+    }
+}
+
+/// Reads twice `N` valid hex digits.
+fn decode<const N: usize>(digits: &[u8]) -> [u8; N] {
+    let mut bytes = [0; N];
+    let _ = HEXLOWER.decode_mut(digits, &mut bytes);
+    bytes
+}

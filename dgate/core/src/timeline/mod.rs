@@ -1,0 +1,336 @@
+//! Records what takes time in a request. The same spans become a trace, and `Server-Timing` for a debug token.
+//!
+//! ```text
+//! GET /orders/{id}               the exchange, until the end of the response body    layer/trace/span.rs
+//! ├─ plugin rate-limit           the layer of a plugin, until it passes the request  plugin/timed.rs
+//! ├─ module shop request         a hook                                              hook/timed.rs
+//! │  └─ GET                      its `fetch`                                         upstream/endpoint/span.rs
+//! ├─ queue max_inflight          a wait                                              layer/inflight.rs
+//! └─ GET                         an attempt, until the response head                 upstream/endpoint/span.rs
+//! ```
+//!
+//! Most exchanges have no [`Timeline`]. Each of these places then costs one branch.
+//!
+//! This module is public for the package `dgate` only.
+
+mod context;
+mod server_timing;
+mod span;
+mod tracer;
+
+pub(crate) use context::{Context, TRACEPARENT, TRACESTATE};
+pub use span::{Kind, Span, Trace, Value};
+pub use tracer::{Sampling, Tracer};
+
+use crate::error::ErrorKind;
+use http::HeaderMap;
+use parking_lot::Mutex;
+use server_timing::Entry;
+use std::mem::take;
+use std::sync::{Arc, OnceLock};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+/// Maximum number of spans of an exchange, without its own.
+const MOST_SPANS: u32 = 128;
+
+/// The spans of a request.
+#[derive(Clone)]
+pub(crate) struct Timeline {
+    shared: Arc<Shared>,
+    /// The parent of all spans, in a request that a hook sends.
+    caller: Option<[u8; 8]>,
+}
+
+struct Shared {
+    /// For the children of the exchange's span.
+    context: Context,
+    /// `None` if the request is not sampled.
+    sink: Option<tracer::Sink>,
+    has_token: bool,
+    /// All times count from here, so that a change of the clock cannot reorder them.
+    started: Instant,
+    /// The same moment in nanoseconds since 1970.
+    start: u64,
+    server_timing: OnceLock<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The span of the exchange, until it has ended.
+    root: Option<Span>,
+    ended: Vec<Entry>,
+    /// With a debug token, the names and starts of the other spans. They show what a request has waited for in vain.
+    unfinished: Vec<Entry>,
+    hooks: Vec<Hook>,
+    begun: u32,
+    dropped: u32,
+}
+
+/// The span of a hook, which can be a parent.
+struct Hook {
+    id: [u8; 8],
+    /// The name of the module or the plugin.
+    owner: Box<str>,
+    is_running: bool,
+}
+
+impl State {
+    /// The innermost hook that runs. A handler can run twice at once, and is not its own parent.
+    fn running(&self, except: &str) -> Option<[u8; 8]> {
+        let mut hooks = self.hooks.iter().rev();
+        Some(hooks.find(|it| it.is_running && *it.owner != *except)?.id)
+    }
+}
+
+impl Timeline {
+    /// Starts a timeline with the span of its exchange. Without a tracer, the spans are only for the debug token.
+    pub(crate) fn new(
+        mut root: Span,
+        context: &Context,
+        started: Instant,
+        tracer: Option<&Tracer>,
+        has_token: bool,
+    ) -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let start = now.unwrap_or_default().saturating_sub(started.elapsed());
+        (root.id, root.start) = (span_id(), start.as_nanos() as u64);
+        let shared = Arc::new(Shared {
+            context: context.below(root.id),
+            sink: tracer.map(|tracer| tracer.sink.clone()),
+            has_token,
+            started,
+            start: root.start,
+            server_timing: OnceLock::new(),
+            state: Mutex::new(State {
+                root: Some(root),
+                ..State::default()
+            }),
+        });
+        Self {
+            shared,
+            caller: None,
+        }
+    }
+
+    /// The context for the children of the exchange's span, if the request is sampled.
+    pub(crate) fn sampled(&self) -> Option<&Context> {
+        self.shared.sink.is_some().then_some(&self.shared.context)
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.shared.has_token
+    }
+
+    /// The timeline for a request that a module or a plugin sends. Its hook may have returned, as with `waitUntil`.
+    pub(crate) fn of_subrequest(&self, owner: &str) -> Self {
+        let state = self.shared.state.lock();
+        let hook = state.hooks.iter().rfind(|hook| *hook.owner == *owner);
+        Self {
+            shared: self.shared.clone(),
+            caller: Some(hook.map_or_else(|| self.shared.context.span_id(), |hook| hook.id)),
+        }
+    }
+
+    pub(crate) fn is_subrequest(&self) -> bool {
+        self.caller.is_some()
+    }
+
+    /// Starts a span. `metric` and `description` name it in `Server-Timing`. `None` above the limit.
+    #[cold]
+    pub(crate) fn begin(&self, metric: &'static str, description: &str) -> Option<Timing> {
+        self.begin_for(None, metric, description)
+    }
+
+    /// Like [`Self::begin`], for a hook of `owner`. Spans that start while it runs are its children.
+    pub(crate) fn begin_hook(
+        &self,
+        metric: &'static str,
+        owner: &str,
+        phase: &str,
+    ) -> Option<Timing> {
+        self.begin_for(Some(owner), metric, &[owner, phase].join(" "))
+    }
+
+    fn begin_for(
+        &self,
+        owner: Option<&str>,
+        metric: &'static str,
+        description: &str,
+    ) -> Option<Timing> {
+        let (shared, mut span) = (self.shared.clone(), Span::default());
+        let mut state = self.shared.state.lock();
+        if state.begun >= MOST_SPANS {
+            state.dropped = state.dropped.saturating_add(1);
+            return None;
+        }
+        state.begun += 1;
+        let parent = (self.caller).or_else(|| state.running(owner.unwrap_or_default()));
+        span.id = span_id();
+        span.parent = parent.or_else(|| Some(shared.context.span_id()));
+        state.hooks.extend(owner.map(|owner| Hook {
+            id: span.id,
+            owner: owner.into(),
+            is_running: true,
+        }));
+        span.start = shared.now();
+        if shared.has_token {
+            let mut entry = Entry::new(metric, description);
+            entry.describe("unfinished");
+            (entry.span.id, entry.span.start) = (span.id, span.start);
+            state.unfinished.push(entry);
+        }
+        drop(state);
+        match description {
+            "" => span.set_name(&[metric]),
+            _ => span.set_name(&[metric, description]),
+        }
+        Some(Timing(Box::new(Running {
+            shared,
+            fate: Fate::Cancelled,
+            entry: Entry {
+                span,
+                ..Entry::new(metric, description)
+            },
+        })))
+    }
+
+    /// The value of `Server-Timing`. The first call decides, so that the response and the log have the same one.
+    pub(crate) fn server_timing(&self) -> &str {
+        let shared = &*self.shared;
+        shared.server_timing.get_or_init(|| {
+            let mut state = shared.state.lock();
+            let now = shared.now();
+            for entry in &mut state.unfinished {
+                entry.span.end = now;
+            }
+            let entries = state.ended.iter().chain(&state.unfinished);
+            server_timing::value(entries, state.dropped, now - shared.start)
+        })
+    }
+
+    /// Adds `Server-Timing` to a response, and forbids caches to store it.
+    pub(crate) fn show(&self, headers: &mut HeaderMap) {
+        server_timing::add(headers, self.server_timing());
+    }
+
+    /// Ends the span of the exchange, and exports it with all spans that have ended.
+    pub(crate) fn end(&self, complete: impl FnOnce(&mut Span)) {
+        let shared = &*self.shared;
+        if shared.has_token {
+            // The spans are gone afterwards.
+            self.server_timing();
+        }
+        let mut state = shared.state.lock();
+        let Some(mut root) = state.root.take() else {
+            return;
+        };
+        let (ended, dropped) = (take(&mut state.ended), take(&mut state.dropped));
+        drop(state);
+        root.end = shared.now();
+        complete(&mut root);
+        let others = ended.into_iter().map(|entry| entry.span);
+        shared.export([root].into_iter().chain(others).collect(), dropped);
+    }
+}
+
+impl Shared {
+    fn now(&self) -> u64 {
+        let elapsed = self.started.elapsed().as_nanos() as u64;
+        self.start.saturating_add(elapsed)
+    }
+
+    fn export(&self, spans: Vec<Span>, dropped: u32) {
+        if let Some(sink) = &self.sink {
+            sink(Trace {
+                id: self.context.trace_id(),
+                state: self.context.state().map(str::to_owned),
+                spans,
+                dropped,
+            });
+        }
+    }
+}
+
+/// A span that has begun. If it is dropped before [`Self::end`], its work was cancelled.
+pub(crate) struct Timing(Box<Running>);
+
+struct Running {
+    shared: Arc<Shared>,
+    entry: Entry,
+    fate: Fate,
+}
+
+#[derive(PartialEq)]
+enum Fate {
+    Ended,
+    Cancelled,
+    Discarded,
+}
+
+impl Timing {
+    pub(crate) fn span(&mut self) -> &mut Span {
+        &mut self.0.entry.span
+    }
+
+    /// Adds a word to the description in `Server-Timing`.
+    pub(crate) fn describe(&mut self, result: &str) {
+        self.0.entry.describe(result);
+    }
+
+    /// Names the error with which the work has ended.
+    pub(crate) fn fail(&mut self, kind: ErrorKind) {
+        self.describe(kind.code());
+        self.span().set_error(kind);
+    }
+
+    /// Makes this span the parent in the `traceparent` of a request.
+    #[cold]
+    pub(crate) fn propagate(&self, headers: &mut HeaderMap) {
+        let Running { shared, entry, .. } = &*self.0;
+        if shared.sink.is_some() {
+            shared.context.below(entry.span.id).update(headers);
+        }
+    }
+
+    pub(crate) fn end(mut self) {
+        self.0.fate = Fate::Ended;
+    }
+
+    /// Leaves the span out. It must have no children.
+    pub(crate) fn discard(mut self) {
+        self.0.fate = Fate::Discarded;
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut entry = take(&mut self.entry);
+        entry.span.end = self.shared.now();
+        if self.fate == Fate::Cancelled {
+            entry.describe("cancelled");
+            let cancelled = ("dgate.cancelled", Value::Bool(true));
+            entry.span.attributes.push(cancelled);
+        }
+        let (id, mut state) = (entry.span.id, self.shared.state.lock());
+        state.unfinished.retain(|other| other.span.id != id);
+        if self.fate == Fate::Discarded {
+            state.hooks.retain(|hook| hook.id != id);
+            state.begun -= 1;
+            return;
+        }
+        if let Some(hook) = state.hooks.iter_mut().rfind(|hook| hook.id == id) {
+            hook.is_running = false;
+        }
+        if state.root.is_some() {
+            return state.ended.push(entry);
+        }
+        let dropped = take(&mut state.dropped);
+        drop(state);
+        self.shared.export(vec![entry.span], dropped);
+    }
+}
+
+fn span_id() -> [u8; 8] {
+    fastrand::u64(1..).to_be_bytes()
+}

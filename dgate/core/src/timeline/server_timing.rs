@@ -1,0 +1,117 @@
+//! Writes spans as `Server-Timing` (<https://www.w3.org/TR/server-timing/>), and keeps that response out of caches.
+
+use super::span::Span;
+use http::header::CACHE_CONTROL;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use std::cmp::Reverse;
+
+const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
+
+/// Maximum size of the value. By default, nginx accepts 4 KiB for all headers of a response.
+const LONGEST: usize = 2048;
+/// The space for the entries `omitted` and `total`.
+const RESERVED: usize = 64;
+const LONGEST_DESCRIPTION: usize = 96;
+
+/// A span with its name in the header.
+#[derive(Default)]
+pub(super) struct Entry {
+    pub(super) metric: &'static str,
+    pub(super) description: String,
+    pub(super) span: Span,
+}
+
+impl Entry {
+    pub(super) fn new(metric: &'static str, description: &str) -> Self {
+        Self {
+            metric,
+            description: description.to_owned(),
+            span: Span::default(),
+        }
+    }
+
+    /// Adds a word to the description.
+    pub(super) fn describe(&mut self, word: &str) {
+        if !self.description.is_empty() {
+            self.description.push(' ');
+        }
+        self.description.push_str(word);
+    }
+
+    fn nanos(&self) -> u64 {
+        self.span.end.saturating_sub(self.span.start)
+    }
+
+    fn text(&self) -> String {
+        let (metric, time) = (self.metric, millis(self.nanos()));
+        // Commas and semicolons are valid in quotes, but simple parsers split at them.
+        let plain = |c: char| match c {
+            '"' | '\\' | ',' | ';' => '_',
+            ' '..='~' => c,
+            _ => '_',
+        };
+        let description = self.description.chars().take(LONGEST_DESCRIPTION);
+        match &*description.map(plain).collect::<String>() {
+            "" => format!("{metric};dur={time}, "),
+            description => format!("{metric};desc=\"{description}\";dur={time}, "),
+        }
+    }
+}
+
+/// The entries in the order of their start, and the total time. If they do not fit, the shortest times are left out.
+pub(super) fn value<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    dropped: u32,
+    total_nanos: u64,
+) -> String {
+    let mut shown: Vec<_> = entries.map(|one| (one, one.text())).collect();
+    let all = shown.len() + dropped as usize;
+    shown.sort_by_key(|(entry, _)| Reverse(entry.nanos()));
+    let mut size = RESERVED;
+    shown.retain(|(_, text)| {
+        size += text.len();
+        size <= LONGEST
+    });
+    shown.sort_by_key(|(entry, _)| entry.span.start);
+    let omitted = all - shown.len();
+    let mut value: String = shown.into_iter().map(|(_, text)| text).collect();
+    if omitted > 0 {
+        value += &format!("omitted;desc=\"{omitted}\", ");
+    }
+    value + &format!("total;dur={}", millis(total_nanos))
+}
+
+fn millis(nanos: u64) -> String {
+    format!("{}.{:03}", nanos / 1_000_000, nanos / 1000 % 1000)
+}
+
+/// Adds the value after those of the upstream.
+pub(super) fn add(headers: &mut HeaderMap, value: &str) {
+    // CDNs and nginx prefer these headers to `Cache-Control`.
+    let overrides = |name: &&HeaderName| {
+        let name = name.as_str();
+        name.ends_with("-cache-control")
+            || matches!(
+                name,
+                "surrogate-control" | "edge-control" | "x-accel-expires"
+            )
+    };
+    let names: Vec<_> = headers.keys().filter(overrides).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+    let directives = headers.get_all(CACHE_CONTROL).iter();
+    let is_final = (directives.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')))
+        .any(|one| one.trim_ascii().eq_ignore_ascii_case(b"no-transform"));
+    let control = HeaderValue::from_static(match is_final {
+        true => "no-store, no-transform",
+        false => "no-store",
+    });
+    if let (Ok(_), Ok(value)) = (
+        headers.try_insert(CACHE_CONTROL, control),
+        HeaderValue::from_str(value),
+    ) {
+        // Fails only if the map is full.
+        let _ = headers.try_append(SERVER_TIMING, value);
+    }
+}

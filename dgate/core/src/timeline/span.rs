@@ -1,0 +1,164 @@
+//! Finished spans as plain data, for an exporter. Attributes have the names of the semantic conventions of OpenTelemetry
+//! (<https://opentelemetry.io/docs/specs/semconv/http/http-spans/>), or start with `dgate.`.
+
+use crate::error::{ErrorKind, Origin};
+use http::{Method, StatusCode, Version};
+
+/// Maximum size of a name or a text, in bytes.
+const LONGEST: usize = 256;
+
+/// Spans of one exchange.
+#[derive(Debug)]
+pub struct Trace {
+    /// The trace id.
+    pub id: [u8; 16],
+    /// The `tracestate` of the request.
+    pub state: Option<String>,
+    /// The span of the exchange comes first. A span that ends after it arrives alone.
+    pub spans: Vec<Span>,
+    /// The number of spans above the limit of the exchange.
+    pub dropped: u32,
+}
+
+impl Trace {
+    /// Its memory in bytes.
+    pub fn weight(&self) -> usize {
+        let spans: usize = self.spans.iter().map(Span::weight).sum();
+        size_of::<Self>() + self.state.as_ref().map_or(0, String::len) + spans
+    }
+}
+
+/// One piece of work.
+#[derive(Debug, Default)]
+pub struct Span {
+    /// The span id.
+    pub id: [u8; 8],
+    /// The parent of a [`Kind::Server`] is in another process.
+    pub parent: Option<[u8; 8]>,
+    /// A name from a limited set: with the route, never with the path.
+    pub name: String,
+    /// Its role.
+    pub kind: Kind,
+    /// The start, in nanoseconds since 1970.
+    pub start: u64,
+    /// The end, in nanoseconds since 1970.
+    pub end: u64,
+    /// Present if the work has failed. The message may be empty.
+    pub error: Option<String>,
+    /// They contain no queries, credentials or causes of errors.
+    pub attributes: Vec<(&'static str, Value)>,
+}
+
+/// The role of a span.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// The exchange.
+    Server,
+    /// An attempt or a `fetch`.
+    Client,
+    /// A hook, a layer or a wait.
+    #[default]
+    Internal,
+}
+
+/// The value of an attribute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// At most 256 bytes.
+    Text(String),
+    /// A number.
+    Int(i64),
+    /// A flag.
+    Bool(bool),
+}
+
+impl Span {
+    pub(crate) fn set_name(&mut self, parts: &[&str]) {
+        self.name = parts.join(" ");
+        self.name.truncate(shortened(&self.name).len());
+    }
+
+    pub(crate) fn add_text(&mut self, key: &'static str, text: &str) {
+        let text = shortened(text).to_owned();
+        self.attributes.push((key, Value::Text(text)));
+    }
+
+    pub(crate) fn add_number(&mut self, key: &'static str, number: impl TryInto<i64>) {
+        let number = number.try_into().unwrap_or(i64::MAX);
+        self.attributes.push((key, Value::Int(number)));
+    }
+
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+        self.attributes.iter().find_map(|found| match found {
+            (known, Value::Text(text)) if *known == key => Some(text.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Sets the method, also as the name. Clients can invent methods, so the unknown ones share a name.
+    pub(crate) fn set_method(&mut self, method: &Method) {
+        const KNOWN: [&str; 10] = [
+            "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY",
+        ];
+        let method = method.as_str();
+        if KNOWN.contains(&method) {
+            self.set_name(&[method]);
+            self.add_text("http.request.method", method);
+        } else {
+            self.set_name(&["HTTP"]);
+            self.add_text("http.request.method", "_OTHER");
+            self.add_text("http.request.method_original", method);
+        }
+    }
+
+    pub(crate) fn set_version(&mut self, version: Version) {
+        let version = match version {
+            Version::HTTP_09 => "0.9",
+            Version::HTTP_10 => "1.0",
+            Version::HTTP_2 => "2",
+            Version::HTTP_3 => "3",
+            _ => "1.1",
+        };
+        self.add_text("network.protocol.version", version);
+    }
+
+    /// A status of 4xx is a failure of the side that has sent the request.
+    pub(crate) fn set_status(&mut self, status: StatusCode) {
+        self.add_number("http.response.status_code", status.as_u16());
+        let first_failure = if self.kind == Kind::Client { 400 } else { 500 };
+        if status.as_u16() >= first_failure && self.error.is_none() {
+            self.add_text("error.type", status.as_str());
+            self.error = Some(String::new());
+        }
+    }
+
+    /// Names an error of the gateway. It is no failure if the client has caused it.
+    pub(crate) fn set_error(&mut self, kind: ErrorKind) {
+        self.add_text("dgate.error.kind", kind.code());
+        let is_refusal = kind.origin() == Origin::Client && !kind.status().is_server_error();
+        if !is_refusal {
+            self.add_text("error.type", kind.code());
+            self.error = Some(kind.title().to_owned());
+        }
+    }
+
+    fn weight(&self) -> usize {
+        let texts = self.attributes.iter().map(|(_, value)| match value {
+            Value::Text(text) => text.capacity(),
+            Value::Int(_) | Value::Bool(_) => 0,
+        });
+        size_of::<Self>()
+            + self.name.capacity()
+            + self.error.as_ref().map_or(0, String::capacity)
+            + self.attributes.capacity() * size_of::<(&str, Value)>()
+            + texts.sum::<usize>()
+    }
+}
+
+fn shortened(text: &str) -> &str {
+    let mut end = text.len().min(LONGEST);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    &text[..end]
+}

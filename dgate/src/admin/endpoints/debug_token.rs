@@ -1,0 +1,32 @@
+//! `/api/v1/explain/token`: creates a debug token. The gateway stores nothing, so this is a read.
+
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{DebugToken, DebugTokenQuery};
+use crate::admin::problem::Refusal;
+use crate::gateway::debug_token::{HEADER, issue};
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+const SHORTEST: Duration = Duration::from_secs(1);
+const DEFAULT: Duration = Duration::from_secs(10 * 60);
+/// A token cannot be revoked.
+const LONGEST: Duration = Duration::from_secs(60 * 60);
+
+pub(super) async fn create(call: Call<DebugTokenQuery>) -> Answer<DebugToken> {
+    let ttl = call.query.ttl.map_or(DEFAULT, Into::into);
+    if !(SHORTEST..=LONGEST).contains(&ttl) {
+        return Err(Refusal::malformed(
+            "the query: ttl: expected a duration from 1s to 1h",
+        ));
+    }
+    // Rounded up to a whole second.
+    let end = (OffsetDateTime::now_utc() + ttl).unix_timestamp() + 1;
+    let expires = OffsetDateTime::from_unix_timestamp(end).ok();
+    let expires = expires.and_then(|time| time.format(&Rfc3339).ok());
+    Ok(DebugToken {
+        token: issue(&call.control().state(), end.try_into().unwrap_or(0)),
+        header: HEADER.to_string(),
+        expires: expires.unwrap_or_default(),
+    })
+}

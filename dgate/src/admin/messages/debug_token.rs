@@ -1,0 +1,23 @@
+//! The query and the response of `/api/v1/explain/token`.
+
+use dgate_core::units::Duration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DebugTokenQuery {
+    /// How long the token is valid: 10m by default, from 1s to 1h.
+    pub(crate) ttl: Option<Duration>,
+}
+
+/// A token with which requests get `Server-Timing`, and are always logged.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DebugToken {
+    /// The value for the header. All nodes of a cluster accept it.
+    pub(crate) token: String,
+    /// The name of the request header.
+    pub(crate) header: String,
+    /// The end of its validity (RFC 3339).
+    pub(crate) expires: String,
+}
