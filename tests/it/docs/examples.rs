@@ -44,6 +44,7 @@ fn pages() -> Vec<PathBuf> {
     let readmes = readmes.flat_map(|folder| files(&folder).map(|path| path.join("README.md")));
     let pages = folders.iter().flat_map(|folder| files(folder));
     let mut all: Vec<_> = pages.chain(readmes).collect();
+    all.push(docs().join("../README.md"));
     all.retain(|path| path.is_file() && path.extension().is_some_and(|ext| ext == "md"));
     all.sort();
     all

@@ -148,8 +148,15 @@ fn fields(root: &Value, object: &Value, prefix: &str, rows: &mut String) {
         let item = inner(root, &resolved["items"]);
         if !is_plugin(item) {
             fields(root, resolved, &format!("{path}."), rows);
+            let objects = choices(item).filter(|c| inner(root, c)["properties"].is_object());
+            let several = objects.count() > 1;
             for alternative in choices(item).chain([item]) {
-                fields(root, inner(root, alternative), &format!("{path}[]."), rows);
+                let mut alternative = inner(root, alternative).clone();
+                // An item needs the fields of only one alternative.
+                if let Some(schema) = alternative.as_object_mut().filter(|_| several) {
+                    schema.remove("required");
+                }
+                fields(root, &alternative, &format!("{path}[]."), rows);
             }
         }
     }
@@ -214,6 +221,9 @@ fn type_of(root: &Value, schema: &Value) -> String {
         Some("dgate-network") => "network".to_owned(),
         _ => word(root, shape),
     };
+    if name.contains("`none`") {
+        return name;
+    }
     name + or_none
 }
 
