@@ -3,6 +3,7 @@
 mod dashboard;
 mod editing;
 mod explain;
+mod spans;
 mod status;
 mod telemetry;
 mod timing;
