@@ -1,0 +1,112 @@
+// Follows the README and the tutorials of the manual, with the files and commands that they show.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { test } from "node:test";
+import { project } from "./project.js";
+import { binary } from "./world.js";
+
+/** A reader in an empty folder. `block` returns the code block of the page that contains a text. */
+function reader(t, page) {
+  const text = readFileSync(join(import.meta.dirname, "../..", page), "utf8");
+  const blocks = [...text.matchAll(/^```\w+\n(.*?)^```/gms)].map((match) => match[1]);
+  const folder = project(t, {});
+  const env = { ...folder.env, BINARY: binary, DGATE_PROXY__LISTEN: "127.0.0.1:0", DGATE_ADMIN__LISTEN: "127.0.0.1:0" };
+  const bound = {};
+
+  function start(commands) {
+    const local = commands.replace(/127\.0\.0\.1:(8080|9080)/g, (_, port) => bound[port]);
+    const script = `dgate() { "$BINARY" "$@"; }\n${local}`;
+    const options = { cwd: folder.root, env, detached: true, stdio: ["ignore", "pipe", "pipe"] };
+    const child = spawn("bash", ["-e", "-c", script], options);
+    t.after(() => child.exitCode === null && process.kill(-child.pid, "SIGKILL"));
+    return child;
+  }
+
+  return {
+    folder,
+    block: (part) => blocks.find((block) => block.includes(part)) ?? assert.fail(`${page} has no block with ${part}`),
+    background: (commands) => start(commands).stdout.resume(),
+    /** The output of the commands, which must end with this exit code. */
+    async run(commands, expected = 0) {
+      const child = start(commands);
+      let output = "";
+      for (const stream of [child.stdout, child.stderr])
+        stream.setEncoding("utf8").on("data", (more) => (output += more));
+      const [code] = await once(child, "close");
+      assert.equal(code, expected, `${commands}\n${output}`);
+      return output;
+    },
+    /** Starts a gateway on free ports, which replace 8080 and 9080 in later commands. */
+    serve(commands) {
+      const child = start(commands);
+      const log = [];
+      return new Promise((resolve, reject) => {
+        child.once("close", () => reject(new Error(`the gateway has ended:\n${log.join("\n")}`)));
+        createInterface(child.stderr).on("line", (line) => {
+          log.push(line);
+          if (line.includes("proxy listens")) bound[8080] = JSON.parse(line).address;
+          if (line.includes("Admin API listens")) bound[9080] = JSON.parse(line).address;
+          if (!bound[8080] || !bound[9080]) return;
+          env.DGATE_ADMIN_API = `http://${bound[9080]}`;
+          resolve();
+        });
+      });
+    },
+  };
+}
+
+test("the demo of the README answers both requests", async (t) => {
+  const { block, run, serve } = reader(t, "README.md");
+  const [start, hello, users] = block("--demo").split("\n");
+  await serve(start.replace("cargo run --", "dgate"));
+  assert.match(await run(hello), /hello Ann/);
+  assert.match(await run(users), /\/users\/7/);
+});
+
+test("the first function of the README adds its header", async (t) => {
+  const { block, folder, run } = reader(t, "README.md");
+  folder.write({ "hello.ts": block("responseModifier") });
+  assert.match(await run("dgate module run hello.ts --request /page"), /x-hello: from \/page/);
+});
+
+test("a first module runs, passes its tests, is served and changed", async (t) => {
+  const { block, folder, run, serve } = reader(t, "docs/module-tutorial.md");
+  const source = block("const greetings");
+  folder.write({ "hello.ts": source });
+  await run(block("dgate module types"));
+  assert.equal((await run(block("dgate module run"))).trim(), block("HTTP/1.1 200 OK").trim());
+  folder.write({ "hello.test.ts": block("dgate/test") });
+  assert.match(await run(block("dgate module test")), /2 passed/);
+  folder.write({ "dgate.yaml": block("source_file: hello.ts") });
+  await serve(block("dgate serve"));
+  assert.match(await run(block("8080/hello/Ann")), /Hello, Ann!/);
+  folder.write({ "hello.ts": source.replace('["en"', '["it", "Ciao"], ["en"') });
+  assert.match(await run(block("dgate patch")), /Ciao, Ann!/);
+});
+
+test("a Cloudflare Worker is built, and serves what its job has stored", async (t) => {
+  const { block, folder, run, serve } = reader(t, "docs/module-tutorial.md");
+  folder.write({ "src/index.ts": block("async scheduled"), "dgate.yaml": block("source_file: dist/status.js") });
+  // The project already has esbuild.
+  await run(block("dgate module build").replace(/^npm .*/m, ""));
+  await serve(block("API_TOKEN=change-me"));
+  assert.match(await run(block("status/run")), /\{"region":"eu","checked":"\d{4}-/);
+});
+
+test("the tutorial's bug is rolled back, and its fix is rolled out", async (t) => {
+  const { background, block, run, serve } = reader(t, "docs/rollouts.md");
+  await serve(block("dgate serve"));
+  assert.match(await run(block("cat > shop.yaml")), /\{"item":7,"price":100\}/);
+  background(block("while sleep 1").replace("sleep 1", "sleep 0.1"));
+  assert.match(await run(block("const discounts"), 1), /rollout 1 rolled back .* error_ratio: route price/);
+  assert.match(await run(block("dgate logs")), /percent/);
+  // A busy machine must not make the guard doubt the fix.
+  const fixed = await run(block("sed -i").replace("--interval 15s", "--interval 2s --guard latency_p99=none"));
+  assert.match(fixed, /x-dgate-rollout: 2.*"price":90.*rollout 2 completed: revision 2/s);
+  assert.match(await run(block("dgate rollback 1")), /"price":100/);
+});
