@@ -397,6 +397,18 @@ async fn changes_from_outside_the_cluster_are_neither_replaced_nor_mixed_in() {
 }
 
 #[tokio::test]
+async fn every_node_accepts_a_debug_token() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    let second = learner(&first, &free_address()).await;
+    for (issuer, other) in [(&first, &second), (&second, &first)] {
+        let created = insist(issuer, "POST", "explain/token", None).await.json();
+        let token = created["token"].as_str().unwrap();
+        let reply = call(other.addr(), "GET", "/", &[("x-dgate-debug", token)], None).await;
+        assert!(reply.header("server-timing").is_some(), "{created}");
+    }
+}
+
+#[tokio::test]
 async fn nodes_share_a_rate_limit_for_each_key() {
     // With these times, no node counts alone because the machine is busy.
     let times = json!(["20s", "30s"]);
