@@ -32,6 +32,12 @@ impl Https {
         let beside_80 = if direct { port } else { 443 };
         self.beside_80.store(beside_80, Ordering::Relaxed);
     }
+
+    /// Whether the gateway has a TLS listener.
+    #[cfg(feature = "admin")]
+    pub(super) fn is_served(&self) -> bool {
+        self.listener.load(Ordering::Relaxed) != 0
+    }
 }
 
 /// Records the client authentication of the connection's handshake.

@@ -147,6 +147,12 @@ impl<T> DomainTable<T> {
         self.find_if(host, |_| true)
     }
 
+    /// The values of all patterns, in the order of precedence.
+    #[cfg(feature = "admin")]
+    pub(super) fn values(&self) -> &[T] {
+        &self.values
+    }
+
     /// The value of the best matching pattern that is accepted.
     pub(super) fn find_if(&self, host: &str, accepted: impl Fn(&T) -> bool) -> Option<&T> {
         if self.levels.is_empty() {

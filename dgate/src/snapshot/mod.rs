@@ -5,6 +5,8 @@ mod ambiguity;
 pub mod certificates;
 mod compile;
 pub mod domain;
+#[cfg(feature = "admin")]
+pub(crate) mod explain;
 pub(crate) mod extractors;
 pub mod router;
 pub(crate) mod split;
@@ -39,6 +41,9 @@ use table::Table;
 #[derive(Default)]
 pub struct Snapshot {
     revision: u64,
+    /// The name in `Via`, for explanations.
+    #[cfg(feature = "admin")]
+    via: Option<dgate_core::upstream::Via>,
     domains: DomainTable<Site>,
     /// The namespace for hosts without a domain.
     fallback: Option<Site>,
@@ -61,6 +66,17 @@ pub struct Site {
     access: Option<Arc<Access>>,
     #[cfg(feature = "tls")]
     tls: Option<Arc<certificates::DomainTls>>,
+    /// `None` for the hosts without a domain.
+    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+    domain: Option<Box<MatchedDomain>>,
+}
+
+/// The domain of a [`Site`], with one of its patterns.
+#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+struct MatchedDomain {
+    name: String,
+    pattern: String,
+    priority: i32,
 }
 
 /// A compiled route, as programs see it.
@@ -248,6 +264,7 @@ impl Site {
             access: None,
             #[cfg(feature = "tls")]
             tls: None,
+            domain: None,
         }
     }
 
@@ -307,6 +324,10 @@ impl Site {
         let found = self.look(host, ctx, req);
         let (routed, seen) = found.inspect_err(|error| {
             static RATE: Rate = Rate::new(100);
+            #[cfg(feature = "admin")]
+            if ctx.vars().get::<explain::Uncounted>().is_some() {
+                return;
+            }
             let Some(suppressed) = RATE.admit() else {
                 return;
             };

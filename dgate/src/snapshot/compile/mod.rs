@@ -40,6 +40,8 @@ pub(super) use modules::Hookless;
 use modules::KeptModules;
 pub use modules::Warning;
 use plugins::KeptPlugin;
+#[cfg(feature = "admin")]
+pub(super) use plugins::Placed;
 pub(crate) use rollouts::Unfit;
 use routes::KeptRoute;
 use services::KeptService;
@@ -338,6 +340,8 @@ impl Run<'_> {
         self.kept.notices = self.notices(&domains.sites);
         Some(Snapshot {
             revision: self.state.revision(),
+            #[cfg(feature = "admin")]
+            via: self.compiler.globals.via.clone(),
             domains: domains.sites,
             fallback: self.kept.tables.get("default").map(|table| Site {
                 access: domains.fallback.access,

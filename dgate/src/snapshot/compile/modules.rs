@@ -59,6 +59,19 @@ pub(super) struct KeptModules {
     schedule: Arc<[Trigger]>,
 }
 
+#[cfg(feature = "admin")]
+impl super::Kept {
+    /// The hooks that a module exports.
+    pub(in crate::snapshot) fn hooks_of_module(&self, namespace: &str, name: &str) -> HookSet {
+        let modules = self.modules.get(namespace);
+        #[cfg(feature = "js")]
+        let hooks = modules.and_then(|all| Some(all.compiled.get(name)?.exports()));
+        #[cfg(not(feature = "js"))]
+        let hooks = modules.and_then(|all| Some(all.hooks.get(name)?.points()));
+        hooks.unwrap_or(HookSet::NONE)
+    }
+}
+
 /// An entry of the `schedule` of a module.
 #[cfg(feature = "js")]
 pub(crate) struct Trigger {

@@ -31,6 +31,37 @@ impl Snapshot {
     }
 }
 
+/// A plugin at its place, without its configuration.
+#[cfg(feature = "admin")]
+pub(in crate::snapshot) struct Placed<'a> {
+    pub(in crate::snapshot) name: &'a str,
+    /// The kind of the resource that lists it. `None` for a global plugin.
+    pub(in crate::snapshot) owner: Option<Kind>,
+    pub(in crate::snapshot) plugged: &'a Plugged,
+    pub(in crate::snapshot) declared: &'a Declarations,
+}
+
+#[cfg(feature = "admin")]
+impl super::Kept {
+    /// The global plugins, and then those of these resources.
+    pub(in crate::snapshot) fn plugins_of(
+        &self,
+        owners: impl Iterator<Item = Key>,
+    ) -> Vec<Placed<'_>> {
+        let mut all = Vec::new();
+        for owner in [None].into_iter().chain(owners.map(Some)) {
+            let plugins = (0..).map_while(|at| self.plugins.get(&(owner.clone(), at)));
+            all.extend(plugins.map(|kept| Placed {
+                name: &kept.usage.name,
+                owner: owner.as_ref().map(|key| key.kind),
+                plugged: &kept.plugged,
+                declared: &kept.declared,
+            }));
+        }
+        all
+    }
+}
+
 impl Run<'_> {
     /// Creates the plugins of one place. Unchanged ones keep their state.
     pub(super) fn plugins(

@@ -3,7 +3,7 @@
 use super::super::certificates::Access;
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::router::HostRouter;
-use super::super::{Site, Table};
+use super::super::{MatchedDomain, Site, Table};
 use super::certificates::Made;
 use super::plugin_paths::PluginPaths;
 use super::{Declared, Run};
@@ -40,6 +40,17 @@ fn guard(domains: Vec<Made>) -> Made {
             client_auth,
         })),
         ..first
+    }
+}
+
+#[cfg(feature = "admin")]
+impl super::Kept {
+    pub(in crate::snapshot) fn table(&self, namespace: &str) -> Option<&Arc<Table>> {
+        self.tables.get(namespace)
+    }
+
+    pub(in crate::snapshot) fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.tables.values()
     }
 }
 
@@ -148,6 +159,11 @@ impl Run<'_> {
                             certificates.push(entry);
                         }
                         let site = Site {
+                            domain: Some(Box::new(MatchedDomain {
+                                name: spec.name.clone(),
+                                pattern: text.clone(),
+                                priority: spec.priority,
+                            })),
                             access: made.access.clone(),
                             #[cfg(feature = "tls")]
                             tls: made.tls.clone(),

@@ -18,6 +18,9 @@ type Names = HashMap<String, usize, BuildHasherDefault<Fnv>>;
 pub(in crate::snapshot) struct HostRouter<T> {
     /// One for each pattern, in the order of precedence.
     routers: Vec<Router<T>>,
+    /// Their patterns.
+    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+    patterns: Vec<Box<str>>,
     exact: Names,
     /// The patterns like `*.example.com`, without their star.
     suffixes: Names,
@@ -61,6 +64,10 @@ impl<T: Clone> HostRouter<T> {
         let (any, mut routers) = (build(any), Vec::new());
         let (mut exact, mut suffixes, mut others) =
             (Names::default(), Names::default(), Vec::new());
+        let patterns = by_host
+            .keys()
+            .map(|(_, text)| text.as_str().into())
+            .collect();
         for (at, (host, entries)) in by_host.into_values().enumerate() {
             routers.extend(build(entries));
             match &host.kind {
@@ -77,6 +84,7 @@ impl<T: Clone> HostRouter<T> {
         match any {
             Some(any) if conflicts.is_empty() => Ok(Self {
                 routers,
+                patterns,
                 exact,
                 suffixes,
                 longest_suffix,
@@ -141,5 +149,33 @@ impl<T> HostRouter<T> {
         );
         found.sort_unstable();
         found
+    }
+}
+
+#[cfg(feature = "admin")]
+impl<T> HostRouter<T> {
+    /// All routes for a host that match a path. `everywhere` adds those of other hosts.
+    pub(in crate::snapshot) fn candidates(
+        &self,
+        host: &str,
+        path: &str,
+        everywhere: bool,
+    ) -> Vec<super::Candidate<'_, T>> {
+        let matching = self.matching(&plain(host));
+        let mut found = self.any.candidates(path, None);
+        for (at, (router, pattern)) in self.routers.iter().zip(&self.patterns).enumerate() {
+            let matches = matching.contains(&at);
+            if matches || everywhere {
+                found.extend(router.candidates(path, Some((&**pattern, matches))));
+            }
+        }
+        found
+    }
+
+    /// The path patterns of the routes for a host.
+    pub(in crate::snapshot) fn paths(&self, host: &str) -> impl Iterator<Item = &str> {
+        let matching = self.matching(&plain(host)).into_iter();
+        let routers = matching.map(|at| &self.routers[at]).chain([&self.any]);
+        routers.flat_map(Router::paths)
     }
 }

@@ -18,6 +18,8 @@
 //! not on the number of routes. The time is linear only in the number of mixed segments (`{a}-{b}`) below one node, and
 //! in the number of routes for the same path that differ only in matchers or methods. All `~regex` paths share one automaton.
 
+#[cfg(feature = "admin")]
+mod candidates;
 mod hosts;
 mod methods;
 #[cfg(test)]
@@ -31,6 +33,8 @@ use http::{HeaderMap, Method};
 use regex::bytes::RegexSet;
 use smallvec::SmallVec;
 
+#[cfg(feature = "admin")]
+pub(super) use self::candidates::Candidate;
 pub(super) use self::hosts::HostRouter;
 pub use self::methods::Methods;
 use super::matcher::Matchers;
@@ -144,6 +148,11 @@ struct Route<T> {
     /// That of the rest, or of the whole path.
     regex: Option<PathRegex>,
     is_fixed: bool,
+    /// The pattern as written.
+    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+    path: Box<str>,
+    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+    is_twin: bool,
     value: T,
 }
 
@@ -258,6 +267,8 @@ impl<T> Router<T> {
             methods: entry.methods,
             matchers: entry.matchers,
             is_fixed: entry.pattern.is_fixed(),
+            path: entry.pattern.as_str().into(),
+            is_twin: entry.pattern.is_twin,
             names: entry.pattern.names,
             rest: entry.pattern.rest,
             regex: entry.pattern.regex,

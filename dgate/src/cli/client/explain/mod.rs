@@ -1,0 +1,141 @@
+//! `dgate explain`: what the gateway would do with a request, and with `--send` how long each part of it takes.
+
+mod send;
+mod tree;
+
+use super::Client;
+use super::failure::Failure;
+use super::http::{Answer, Api};
+use super::output::{as_message, note};
+use crate::admin::endpoints::{DEBUG_TOKEN, EXPLAIN};
+use crate::admin::messages::{Explain as Question, HeaderValues};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const OLDER: &str =
+    "an older gateway cannot explain requests: compare its version with `dgate --version`";
+
+/// Arguments of `dgate explain`.
+#[derive(clap::Args)]
+#[command(
+    override_usage = "dgate explain [OPTIONS] [METHOD] <URL>\n       dgate explain --token [--ttl <DURATION>]"
+)]
+pub(in crate::cli) struct Explain {
+    /// The URL or a path, after the method if that is not GET
+    #[arg(value_name = "URL", num_args = 1..=2, required_unless_present = "token")]
+    request: Vec<String>,
+    /// A header of the request. Can be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME: VALUE")]
+    headers: Vec<String>,
+    /// The address that connects to the gateway [default: 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    client_ip: Option<std::net::IpAddr>,
+    /// Also send the request to the URL, with a debug token and without a body, and show its timings
+    #[arg(long, conflicts_with = "client_ip")]
+    send: bool,
+    /// With --send, accept any certificate
+    #[arg(short = 'k', long, requires = "send")]
+    insecure: bool,
+    /// Print a header with a debug token. Requests that have it get Server-Timing, and are always logged
+    #[arg(long, conflicts_with_all = ["request", "headers", "client_ip", "send"])]
+    token: bool,
+    /// How long the token is valid, up to 1h [default: 10m]
+    #[arg(long, value_name = "DURATION", conflicts_with = "request")]
+    ttl: Option<String>,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Explain {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let output = &self.client.output;
+        if self.token {
+            let token = token(&self.client.connection.open()?, self.ttl.as_deref())?;
+            let (name, value) = header_of(&token);
+            output.show(&token, |_| format!("{name}: {value}\n"))?;
+            if output.is_for_people() {
+                let expires = token["expires"].as_str().unwrap_or_default();
+                note(&format!("the token is valid until {expires}"));
+            }
+            return Ok(());
+        }
+        let question = self.question()?;
+        if self.send {
+            send::check(&question)?;
+        }
+        let api = self.client.connection.open()?;
+        let answer = api.call(&EXPLAIN.at(&[]), Some(&json!(question)))?;
+        let hint =
+            "for example: dgate explain POST https://shop.example.com/cart -H 'accept: text/html'";
+        let mut explanation = json_of(answer, "explain", hint)?;
+        let mut timings = String::new();
+        if self.send {
+            let token = token(&api, Some("1m"))?;
+            let sent = send::send(&question, header_of(&token), self.insecure)?;
+            timings = sent.text();
+            if let Some(fields) = explanation.as_object_mut() {
+                fields.insert("sent".to_owned(), json!(sent));
+            }
+        }
+        let text = |value: &Value| as_message(tree::text)(value) + &timings;
+        Ok(output.show(&explanation, text)?)
+    }
+
+    fn question(&self) -> Result<Question, Failure> {
+        let (method, url) = match &*self.request {
+            [method, url] => (Some(method.to_ascii_uppercase()), url),
+            [url] if !is_method(url) => (None, url),
+            _ => {
+                let hint = "for example: dgate explain POST https://shop.example.com/cart";
+                return Err(Failure::usage("explain", "expected [METHOD] URL", hint));
+            }
+        };
+        let mut headers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for line in &self.headers {
+            // The line is not quoted, because it may be a credential.
+            let Some((name, value)) = line.split_once(':') else {
+                let hint = "for example: -H 'accept: text/html'";
+                return Err(Failure::usage("--header", "expected NAME: VALUE", hint));
+            };
+            let values = headers.entry(name.trim().to_ascii_lowercase()).or_default();
+            values.push(value.trim().to_owned());
+        }
+        Ok(Question {
+            method,
+            url: url.clone(),
+            headers: (headers.into_iter())
+                .map(|(name, values)| (name, HeaderValues::Several(values)))
+                .collect(),
+            client_ip: self.client_ip.map(|ip| ip.to_string()),
+        })
+    }
+}
+
+/// Whether a word that stands alone is a method, and not a host.
+fn is_method(word: &str) -> bool {
+    let usual = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+    usual.iter().any(|method| method.eq_ignore_ascii_case(word))
+}
+
+fn token(api: &Api, ttl: Option<&str>) -> Result<Value, Failure> {
+    let line = DEBUG_TOKEN.at(&[]);
+    let line = ttl.into_iter().fold(line, |line, ttl| line.and("ttl", ttl));
+    let hint = "--ttl takes a duration from 1s to 1h, such as 10m";
+    json_of(api.call(&line, None)?, "debug token", hint)
+}
+
+/// The body of a response. The gateway checks the arguments, so its 400 and 422 mean wrong usage, which gets the `hint`.
+fn json_of(answer: Answer, what: &str, hint: &str) -> Result<Value, Failure> {
+    let problem: Value = serde_json::from_str(&answer.text()).unwrap_or_default();
+    let detail = [&problem["errors"][0], &problem].map(|error| error["detail"].as_str());
+    match (answer.status.as_u16(), detail[0].or(detail[1])) {
+        (400 | 422, Some(detail)) => Err(Failure::usage(what, detail, hint)),
+        _ => answer.or_fail(what, OLDER),
+    }
+}
+
+/// The name and the value of the header for a token.
+fn header_of(token: &Value) -> (&str, &str) {
+    let text = |field: &str| token[field].as_str().unwrap_or_default();
+    (text("header"), text("token"))
+}

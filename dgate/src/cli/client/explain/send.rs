@@ -1,0 +1,173 @@
+//! `dgate explain --send`: sends the request with a debug token, and reads `Server-Timing` from the response.
+
+use super::super::failure::Failure;
+use super::super::output::harmless;
+use super::super::table::Table;
+use crate::admin::messages::Explain;
+use serde::Serialize;
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+const CONNECT: Duration = Duration::from_secs(10);
+/// Time limit until the response starts. It is above the default of `timeouts.request`, so that a 504 is seen.
+const RESPONSE: Duration = Duration::from_secs(120);
+
+/// The result of a real request.
+#[derive(Serialize)]
+pub(super) struct Sent {
+    status: u16,
+    /// `exchange.id` in the log.
+    request_id: Option<String>,
+    timings: Vec<Timing>,
+}
+
+/// An entry of `Server-Timing`.
+#[derive(Serialize)]
+struct Timing {
+    name: String,
+    description: Option<String>,
+    duration_ms: Option<f64>,
+}
+
+/// Rejects a request that has no address to go to.
+pub(super) fn check(question: &Explain) -> Result<(), Failure> {
+    if !question.url.trim().starts_with('/') {
+        return Ok(());
+    }
+    let hint =
+        "for example: dgate explain --send http://127.0.0.1:8080/cart -H 'host: shop.example.com'";
+    Err(Failure::usage(
+        "--send",
+        "it needs a URL with the address of the gateway",
+        hint,
+    ))
+}
+
+/// Sends a request that the gateway has explained, so its parts are valid. The body of the response is not read.
+pub(super) fn send(
+    question: &Explain,
+    token: (&str, &str),
+    insecure: bool,
+) -> Result<Sent, Failure> {
+    let url = question.url.trim().split('#').next().unwrap_or_default();
+    let has_scheme = url
+        .split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
+    let mut request = http::Request::builder()
+        .method(question.method.as_deref().unwrap_or("GET"))
+        .uri(if has_scheme {
+            url.to_owned()
+        } else {
+            format!("http://{url}")
+        })
+        .header(token.0, token.1);
+    for (name, values) in &question.headers {
+        for value in values.all() {
+            request = request.header(&**name, value.as_bytes());
+        }
+    }
+    let request = request.body(()).map_err(|error| {
+        Failure::usage(
+            "--send",
+            error,
+            "percent-encode spaces and other special characters in the URL",
+        )
+    })?;
+    let is_https = request.uri().scheme_str() == Some("https");
+    let response = agent(is_https, insecure).run(request).map_err(|error| {
+        let hint = match is_https {
+            true => "is the gateway at the address of the URL? --insecure accepts a certificate that the system does not trust",
+            false => "is the gateway at the address of the URL? Otherwise use its address, and -H 'host: NAME'",
+        };
+        Failure::new("--send", error, hint)
+    })?;
+    let values = |name: &str| {
+        let all = response.headers().get_all(name).into_iter();
+        all.filter_map(|value| value.to_str().ok())
+            .collect::<Vec<_>>()
+    };
+    let entries = values("server-timing")
+        .into_iter()
+        .flat_map(|line| split(line, ','));
+    Ok(Sent {
+        status: response.status().as_u16(),
+        request_id: values("x-request-id").first().map(|id| (*id).to_owned()),
+        timings: entries.filter_map(Timing::parse).collect(),
+    })
+}
+
+fn agent(is_https: bool, insecure: bool) -> ureq::Agent {
+    let mut config = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        // A redirect or a proxy would get the token too.
+        .max_redirects(0)
+        .proxy(None)
+        .allow_non_standard_methods(true)
+        // Routes may have conditions on these, and the explanation was made without them.
+        .user_agent("")
+        .accept("")
+        .accept_encoding("")
+        .timeout_connect(Some(CONNECT))
+        .timeout_recv_response(Some(RESPONSE));
+    if is_https {
+        let found = rustls_native_certs::load_native_certs().certs;
+        let roots: RootCerts = (found
+            .iter()
+            .map(|der| Certificate::from_der(der).to_owned()))
+        .into();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let tls = TlsConfig::builder()
+            .root_certs(roots)
+            .disable_verification(insecure)
+            .unversioned_rustls_crypto_provider(provider);
+        config = config.tls_config(tls.build());
+    }
+    config.build().new_agent()
+}
+
+/// Splits a list outside of quotes.
+fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {
+    let (mut quoted, mut escaped) = (false, false);
+    let parts = list.split(move |c| {
+        quoted ^= c == '"' && !escaped;
+        escaped = quoted && c == '\\' && !escaped;
+        c == separator && !quoted
+    });
+    parts.map(str::trim)
+}
+
+impl Timing {
+    fn parse(entry: &str) -> Option<Self> {
+        let parameter = |name: &str| split(entry, ';').find_map(|part| part.strip_prefix(name));
+        let name = split(entry, ';').next().filter(|name| !name.is_empty())?;
+        Some(Self {
+            name: name.to_owned(),
+            description: parameter("desc=").map(|text| text.trim_matches('"').to_owned()),
+            duration_ms: parameter("dur=").and_then(|number| number.parse().ok()),
+        })
+    }
+}
+
+impl Sent {
+    pub(super) fn text(&self) -> String {
+        let id = self.request_id.as_deref().map(harmless);
+        let id = id
+            .map(|id| format!(", request id {id}"))
+            .unwrap_or_default();
+        let head = format!("\nSent: status {}{id}\n", self.status);
+        if !self.timings.iter().any(|timing| timing.name == "total") {
+            return head
+                + "The response has no timings of the gateway. Does the URL lead to the gateway of --admin?\n";
+        }
+        let mut table = Table::new(vec!["time", "part", "detail"]);
+        for timing in &self.timings {
+            table.row(vec![
+                (timing.duration_ms).map_or(String::new(), |ms| format!("{ms:>9.3} ms")),
+                harmless(&timing.name),
+                harmless(timing.description.as_deref().unwrap_or_default()),
+            ]);
+        }
+        head + &table.text()
+    }
+}

@@ -1,0 +1,226 @@
+//! Prints an explanation as a tree, in the order in which the gateway decides.
+
+use super::super::output::{Paint, harmless};
+use crate::snapshot::explain::report::{
+    ExplainedEndpoint, ExplainedHooks, ExplainedRoute, ExplainedService, Explanation,
+};
+
+/// A line with those below it.
+struct Node {
+    label: &'static str,
+    text: String,
+    children: Vec<Node>,
+}
+
+fn node(label: &'static str, text: impl Into<String>) -> Node {
+    Node {
+        label,
+        text: text.into(),
+        children: Vec::new(),
+    }
+}
+
+impl Node {
+    fn with(mut self, children: impl IntoIterator<Item = Node>) -> Self {
+        self.children.extend(children);
+        self
+    }
+}
+
+pub(super) fn text(report: &Explanation) -> String {
+    let (request, paint) = (&report.request, Paint::for_stdout());
+    let query = request.query.as_ref().map(|query| format!("?{query}"));
+    let (method, scheme, host, path) = (
+        &request.method,
+        &request.scheme,
+        &request.host,
+        &request.path,
+    );
+    let line = format!(
+        "{method} {scheme}://{host}{path}{}",
+        query.unwrap_or_default()
+    );
+    let mut out = paint.bold(&harmless(&line)) + "\n";
+    draw(&branches(report), "", paint, &mut out);
+    let status = report.response.as_ref().map(|r| format!("{}: ", r.status));
+    let summary = status.unwrap_or_default() + &report.summary;
+    out += &format!("\n{}\n", paint.bold(&harmless(&summary)));
+    for note in &report.notes {
+        out += &format!("note: {}\n", harmless(note));
+    }
+    out
+}
+
+fn draw(nodes: &[Node], indent: &str, paint: Paint, out: &mut String) {
+    for (at, node) in nodes.iter().enumerate() {
+        let (branch, below) = match at + 1 == nodes.len() {
+            true => ("└─", "   "),
+            false => ("├─", "│  "),
+        };
+        let label = (!node.label.is_empty()).then(|| paint.bold(node.label) + " ");
+        let line = format!(
+            "{indent}{branch} {}{}",
+            label.unwrap_or_default(),
+            harmless(&node.text)
+        );
+        *out += line.trim_end();
+        out.push('\n');
+        draw(&node.children, &format!("{indent}{below}"), paint, out);
+    }
+}
+
+fn branches(report: &Explanation) -> Vec<Node> {
+    let request = &report.request;
+    let client = request.client_ip.as_deref().unwrap_or("unknown");
+    let proxy = if request.trusted_proxy {
+        ", through a trusted proxy"
+    } else {
+        ""
+    };
+    let mut all = vec![node("client", format!("{client}{proxy}"))];
+    all.extend(
+        request
+            .normalized_path
+            .iter()
+            .map(|path| node("normalized path", path)),
+    );
+    all.extend(report.domain.iter().map(|domain| {
+        let (name, pattern) = (&domain.name, &domain.pattern);
+        node(
+            "domain",
+            format!("{name}: {pattern}{}", priority(domain.priority)),
+        )
+    }));
+    all.extend(report.namespace.iter().map(|name| {
+        let why = if report.domain.is_none() {
+            ", because no domain matches"
+        } else {
+            ""
+        };
+        node("namespace", format!("{name}{why}"))
+    }));
+    all.extend(report.rollout.iter().map(|rollout| {
+        let (id, version, detail) = (rollout.id, &rollout.version, &rollout.detail);
+        node("rollout", format!("{id}, {version} version: {detail}"))
+    }));
+    all.extend(report.route.iter().map(route));
+    let others = report.other_routes.iter().map(|other| {
+        let is_own = report.namespace.as_ref() == Some(&other.namespace);
+        let namespace = if is_own {
+            String::new()
+        } else {
+            format!("{}/", other.namespace)
+        };
+        node(
+            "",
+            format!(
+                "{namespace}{} ({}): {}",
+                other.name, other.path, other.detail
+            ),
+        )
+    });
+    let lists = [
+        node("other routes", "")
+            .with(others)
+            .with(more(report.other_routes_omitted)),
+        node("plugins", "").with(report.plugins.iter().map(hooks)),
+        node("modules", "").with(report.modules.iter().map(hooks)),
+    ];
+    all.extend(lists.into_iter().filter(|list| !list.children.is_empty()));
+    all.extend(
+        report
+            .max_body
+            .iter()
+            .map(|limit| node("body limit", limit)),
+    );
+    all.extend(report.service.iter().map(service));
+    all.extend(report.response.iter().map(|response| {
+        let code = response.code.as_deref().unwrap_or_default();
+        let headers = response.headers.iter();
+        node("response", format!("{} {code}", response.status))
+            .with(headers.map(|(name, value)| node("", format!("{name}: {value}"))))
+            .with(response.reason.iter().map(|reason| node("reason", reason)))
+    }));
+    all
+}
+
+fn priority(priority: i32) -> String {
+    match priority {
+        0 => String::new(),
+        _ => format!(", priority {priority}"),
+    }
+}
+
+fn more(omitted: usize) -> Option<Node> {
+    (omitted > 0).then(|| node("", format!("and {omitted} more")))
+}
+
+fn route(route: &ExplainedRoute) -> Node {
+    let methods = match route.methods.is_empty() {
+        true => String::new(),
+        false => route.methods.join(", ") + " ",
+    };
+    let host = route.host.as_ref().map(|host| format!(" on {host}"));
+    let (name, path, host) = (&route.name, &route.path, host.unwrap_or_default());
+    let params = route.params.iter();
+    node(
+        "route",
+        format!("{name}: {methods}{path}{host}{}", priority(route.priority)),
+    )
+    .with(params.map(|(name, value)| node("", format!("{name} = {value}"))))
+}
+
+fn hooks(hooks: &ExplainedHooks) -> Node {
+    let line = format!(
+        "{} ({}): {}",
+        hooks.name,
+        hooks.origin,
+        hooks.hooks.join(", ")
+    );
+    node("", line.trim_end_matches([':', ' ']))
+}
+
+fn service(service: &ExplainedService) -> Node {
+    let mut facts = vec![service.load_balancer.clone()];
+    facts.extend(
+        service
+            .breaker
+            .iter()
+            .map(|state| format!("circuit {state}")),
+    );
+    facts.extend(
+        service
+            .fallback
+            .iter()
+            .map(|name| format!("fallback {name}")),
+    );
+    let (limits, retries) = (&service.timeouts, &service.retries);
+    let timeouts = format!(
+        "connect {}, request {}, attempt {}, idle {}",
+        limits.connect, limits.request, limits.attempt, limits.idle
+    );
+    let retries = format!("{}: {}", retries.attempts, retries.detail);
+    node("service", format!("{}: {}", service.name, facts.join(", ")))
+        .with(service.endpoints.iter().map(endpoint))
+        .with(more(service.endpoints_omitted))
+        .with([node("timeouts", timeouts), node("retries", retries)])
+}
+
+fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
+    let mut facts = vec![endpoint.url.clone()];
+    facts.extend((endpoint.weight != 1).then(|| format!("weight {}", endpoint.weight)));
+    facts.extend(endpoint.health.clone());
+    facts.extend(
+        endpoint
+            .breaker
+            .iter()
+            .map(|state| format!("circuit {state}")),
+    );
+    let sent = endpoint.upstream_url.iter().map(|url| {
+        let host = endpoint.host.as_ref();
+        let host = host.filter(|host| url.split('/').nth(2) != Some(host.as_str()));
+        let host = host.map(|host| format!(" with Host {host}"));
+        node("gets", format!("{url}{}", host.unwrap_or_default()))
+    });
+    node("endpoint", facts.join(", ")).with(sent)
+}

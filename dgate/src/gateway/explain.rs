@@ -1,0 +1,140 @@
+//! Says what the gateway would do with a request. It takes the steps of `DGate::handle` up to the router, on a connection
+//! that does not exist, and writes no record. `snapshot/explain` continues from there.
+
+use super::origin::tells_origin;
+use super::{DGate, access, ingress};
+use crate::server::{ConnInfo, TlsInfo};
+use crate::snapshot::explain::Inquiry;
+use crate::snapshot::explain::report::{ExplainedRequest, Explanation};
+use crate::snapshot::{Site, Snapshot};
+use dgate_core::Request;
+use dgate_core::layer::trace;
+use futures_util::FutureExt;
+use http::HeaderName;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+impl DGate {
+    /// Explains a request from `peer` to `port`. `server_name` is that of the TLS handshake, if there is one.
+    pub(crate) fn explain(
+        &self,
+        mut req: Request,
+        peer: IpAddr,
+        port: u16,
+        server_name: Option<&str>,
+    ) -> Explanation {
+        let edge = &self.0.edge;
+        let (settings, snapshot) = (self.settings(), edge.snapshot.load_full());
+        let conn = connection(&snapshot, peer, port, server_name);
+        let peer = conn.peer.ip();
+        let sent: Vec<HeaderName> = req.headers().keys().cloned().collect();
+        let sound = ingress::check(&req, &settings, true);
+        let host = ingress::host_of(&req);
+        let (client, _) = ingress::client(&mut req, host.as_ref(), Some(&conn), &settings);
+        let ctx = trace::begin(&mut req, client);
+        settings.prepare(&ctx, &req);
+        let host = host.as_ref().and_then(|h| h.to_str().ok()).unwrap_or("");
+        let is_trusted = (settings.trusted_proxies.iter()).any(|net| net.contains(&peer));
+        let scheme = if conn.tls.is_some() { "https" } else { "http" };
+        let mut report = Explanation {
+            revision: snapshot.revision(),
+            request: ExplainedRequest {
+                method: req.method().to_string(),
+                scheme: scheme.to_owned(),
+                host: host.to_owned(),
+                path: req.uri().path().to_owned(),
+                query: req.uri().query().map(str::to_owned),
+                normalized_path: None,
+                client_ip: ctx.client_ip().map(|ip| ip.to_string()),
+                trusted_proxy: is_trusted,
+            },
+            ..Explanation::default()
+        };
+        if let Err(error) = sound {
+            report.reject(&error);
+            return report;
+        }
+        for name in &sent {
+            if tells_origin(name) && !is_trusted {
+                report.notes.push(format!(
+                    "the header `{name}` is ignored, because {peer} is not in `proxy.trusted_proxies`"
+                ));
+            } else if !req.headers().contains_key(name) {
+                let note =
+                    format!("the gateway removes the header `{name}` before it routes the request");
+                report.notes.push(note);
+            }
+        }
+        if conn.tls.is_some() && !edge.https.is_served() {
+            report.notes.push(
+                "this gateway has no HTTPS listener: if a proxy ends TLS, explain the `http://` URL with its address and `x-forwarded-proto: https`".to_owned(),
+            );
+        }
+        if let Some(auth) = conn.tls.as_ref().and_then(|tls| tls.client_auth.clone()) {
+            if auth.required {
+                let note = "the TLS handshake needs a client certificate: the explanation assumes a valid one";
+                report.notes.push(note.to_owned());
+            }
+            access::let_in(&ctx, auth);
+        }
+        #[cfg(feature = "cli")]
+        if edge.challenge(&req).is_some() {
+            let outcome = crate::snapshot::explain::report::Outcome::Handler;
+            report.conclude(
+                outcome,
+                "the gateway responds to this ACME challenge itself",
+            );
+            return report;
+        }
+        if self.0.layered.is_some() {
+            let note = "layers of the program run before the router, and can change the request or respond";
+            report.notes.push(note.to_owned());
+        }
+        snapshot.explain_host(host, &mut report);
+        #[cfg(feature = "cli")]
+        let stays_plain = || edge.is_challenge(&req);
+        #[cfg(not(feature = "cli"))]
+        let stays_plain = || false;
+        let rules = snapshot.site(host).and_then(Site::access);
+        match rules.map(|rules| access::check(rules, &ctx, &req, host, &edge.https, stays_plain)) {
+            Some(Err(error)) => report.reject(&error),
+            Some(Ok(Some(redirect))) => {
+                if let Some(Ok(response)) = redirect.answer_in(ctx, req).now_or_never() {
+                    report.redirect(&response, "`redirect_https` of the domain");
+                }
+            }
+            Some(Ok(None)) | None => {
+                let inquiry = Inquiry {
+                    ctx: &ctx,
+                    host,
+                    max_body: settings.max_body,
+                    registry: self.control().registry(),
+                };
+                snapshot.explain_route(&inquiry, req, &mut report);
+            }
+        }
+        #[cfg(feature = "cluster")]
+        if matches!(report.response.as_ref().map(|r| r.status), Some(404 | 405))
+            && self.cluster().is_some_and(|cluster| cluster.lacks_routes())
+        {
+            report.reject(&dgate_core::ErrorKind::NotReady.into());
+        }
+        report
+    }
+}
+
+/// A connection as the listener would accept it. The handshake asks for a client certificate if the domain of its name does.
+fn connection(
+    snapshot: &Snapshot,
+    peer: IpAddr,
+    port: u16,
+    server_name: Option<&str>,
+) -> Arc<ConnInfo> {
+    let tls = server_name.map(|name| {
+        let rules = snapshot.site(name).and_then(Site::access);
+        let asked = rules.and_then(|rules| rules.client_auth.clone());
+        TlsInfo::new(Some(name.into()), "TLSv1.3", None).with_client_auth(asked, None)
+    });
+    let local = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    Arc::new(ConnInfo::new(SocketAddr::new(peer, 0), local, tls, None))
+}

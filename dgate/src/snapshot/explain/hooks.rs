@@ -1,0 +1,179 @@
+//! Lists the plugins and modules of a stack with their origins, and says what they may do at run time. Their settings are
+//! never read, because they may have secrets.
+
+use super::super::CompiledRoute;
+use super::super::compile::{Kept, Placed};
+use super::report::{ExplainedHooks, Explanation, Outcome};
+use crate::resource::{Key, Kind, Spec};
+use dgate_core::Registry;
+use dgate_core::hook::HookSet;
+use dgate_core::plugin::Plugged;
+use std::sync::Arc;
+
+/// The plugins that are listed for a route, or for a namespace.
+pub(super) struct Stack<'a> {
+    kept: &'a Kept,
+    registry: &'a Registry,
+    /// Global ones first, then those of the namespace, the service and the route.
+    listed: Vec<Placed<'a>>,
+}
+
+impl<'a> Stack<'a> {
+    pub(super) fn of(
+        kept: &'a Kept,
+        registry: &'a Registry,
+        namespace: &str,
+        route: Option<&CompiledRoute>,
+    ) -> Self {
+        let info = route.map(|route| &route.info);
+        let service = info.and_then(|info| info.service.as_deref());
+        let owners = [
+            Some(Key::namespace(namespace)),
+            service.map(|name| Key::new(Kind::Service, namespace, name)),
+            info.map(|info| Key::new(Kind::Route, namespace, &*info.name)),
+        ];
+        // Global plugins do not apply to the routes of a program.
+        let listed = match info.is_some_and(|info| info.extractors.is_some()) {
+            true => Vec::new(),
+            false => kept.plugins_of(owners.into_iter().flatten()),
+        };
+        Self {
+            kept,
+            registry,
+            listed,
+        }
+    }
+
+    fn find(&self, plugged: &Plugged) -> Option<&Placed<'a>> {
+        let mut listed = self.listed.iter();
+        listed.find(|placed| Arc::ptr_eq(&placed.plugged.hooks, &plugged.hooks))
+    }
+
+    /// Reports the plugins that also see responses from outside the stack: those with outer layers, and the `first` ones.
+    pub(super) fn report_outer(&self, first: &[Plugged], report: &mut Explanation) {
+        let outer = self.listed.iter().filter(|p| !p.declared.outer.is_empty());
+        let first = first.iter().filter_map(|plugged| self.find(plugged));
+        report.plugins = outer.chain(first).map(described).collect();
+    }
+
+    /// Reports that a plugin serves the path itself, such as the callback of a login.
+    pub(super) fn report_own_path(&self, report: &mut Explanation) {
+        let path = report.route.as_ref().map_or("", |route| &route.path);
+        let serves = |p: &&Placed<'_>| p.declared.paths.iter().any(|(own, _)| own == path);
+        let plugin = self.listed.iter().find(serves).map(described);
+        let name = plugin.as_ref().map_or("", |plugin| &plugin.name);
+        let summary = format!("plugin `{name}` serves the path `{path}` itself");
+        self.report_outer(&[], report);
+        report.plugins.extend(plugin);
+        report.conclude(Outcome::Handler, summary);
+    }
+
+    /// Reports the whole stack of a route. Returns the first plugin or module that responds in place of the service.
+    pub(super) fn report(&self, route: &CompiledRoute, report: &mut Explanation) -> Option<String> {
+        let mut roles = Roles::default();
+        for placed in route.parts.plugins.iter().filter_map(|p| self.find(p)) {
+            let entry = self.registry.get(placed.name);
+            let (title, hooks) = (
+                format!("plugin `{}`", placed.name),
+                placed.plugged.hooks.points(),
+            );
+            let is_layer = placed.plugged.layer.is_some();
+            match entry {
+                // It responds only to preflights.
+                Some(entry) if entry.decides_alone() => {}
+                Some(entry) if entry.consumers() => roles.authenticating.push(title),
+                Some(entry) if entry.passes_on() => roles.changing.push(title),
+                _ => roles.add(title, hooks, is_layer),
+            }
+            report.plugins.push(described(placed));
+        }
+        let is_used = |placed: &Placed<'_>| {
+            let mut used = route.parts.plugins.iter();
+            used.any(|plugged| Arc::ptr_eq(&placed.plugged.hooks, &plugged.hooks))
+        };
+        for placed in self.listed.iter().filter(|placed| !is_used(placed)) {
+            report.notes.push(format!(
+                "plugin `{}` ({}) does not run, because only the most specific one applies",
+                placed.name,
+                origin(placed)
+            ));
+        }
+        if let Some(Spec::Route(spec)) = route.guards.as_ref().map(|guards| &guards.route.spec) {
+            for name in &spec.modules {
+                let hooks = self.kept.hooks_of_module(&spec.namespace, name);
+                roles.add(format!("module `{name}`"), hooks, false);
+                report.modules.push(ExplainedHooks {
+                    name: name.clone(),
+                    origin: "route".to_owned(),
+                    hooks: hooks.names().map(str::to_owned).collect(),
+                });
+            }
+        }
+        roles.report(report)
+    }
+}
+
+/// The plugins and modules that can change the outcome, by what they can do.
+#[derive(Default)]
+struct Roles {
+    authenticating: Vec<String>,
+    changing: Vec<String>,
+    handling: Vec<String>,
+    choosing: Vec<String>,
+}
+
+impl Roles {
+    fn add(&mut self, title: String, hooks: HookSet, is_layer: bool) {
+        if is_layer || hooks.contains(HookSet::REQUEST_MODIFIER) || hooks.contains(HookSet::GUARD) {
+            self.changing.push(title.clone());
+        }
+        if hooks.contains(HookSet::FETCH_UPSTREAM) {
+            self.choosing.push(title.clone());
+        }
+        if hooks.contains(HookSet::REQUEST_HANDLER) {
+            self.handling.push(title);
+        }
+    }
+
+    /// Adds the notes, and returns the first handler.
+    fn report(mut self, report: &mut Explanation) -> Option<String> {
+        let first = (!self.handling.is_empty()).then(|| self.handling.remove(0));
+        for (titles, what) in [
+            (
+                self.authenticating,
+                "can reject the request: the explanation checks no credentials",
+            ),
+            (
+                self.changing,
+                "can change the request or respond at run time",
+            ),
+            (self.handling, "can respond if the request is passed on"),
+            (
+                self.choosing,
+                "can choose another upstream for each attempt",
+            ),
+        ] {
+            let subject = match &*titles {
+                [] => continue,
+                [only] => only.clone(),
+                [others @ .., last] => format!("{} and {last}", others.join(", ")),
+            };
+            report.notes.push(format!("{subject} {what}"));
+        }
+        first
+    }
+}
+
+fn origin(placed: &Placed<'_>) -> &'static str {
+    placed.owner.map_or("global", |kind| kind.singular())
+}
+
+fn described(placed: &Placed<'_>) -> ExplainedHooks {
+    ExplainedHooks {
+        name: placed.name.to_owned(),
+        origin: origin(placed).to_owned(),
+        hooks: (placed.plugged.hooks.points().names())
+            .map(str::to_owned)
+            .collect(),
+    }
+}

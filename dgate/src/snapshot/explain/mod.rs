@@ -1,0 +1,196 @@
+//! Says what a snapshot would do with a request, without a side effect.
+//!
+//! Nothing here decides: the domain table, the router, the split of a rollout and the forwarding rules do, and these files
+//! describe their results. No plugin and no module runs. `gateway/explain.rs` has the steps before the router.
+
+mod hooks;
+pub(crate) mod report;
+mod rivals;
+mod rollout;
+mod service;
+mod similar;
+
+pub(super) use rollout::Uncounted;
+
+use super::{CompiledRoute, Resolved, Site, Snapshot, no_route, path, replace_path, wrong_method};
+use dgate_core::layer::rewrite::to_other_slash;
+use dgate_core::plugin::Plugged;
+use dgate_core::units::Size;
+use dgate_core::{Body, Error, ErrorKind, Exchange, Registry, Request};
+use hooks::Stack;
+use http::{Method, header};
+use report::{ExplainedDomain, Explanation, Outcome};
+use rivals::Rivals;
+use std::sync::Arc;
+
+/// What the gateway knows about a request before it asks the router.
+pub(crate) struct Inquiry<'a> {
+    pub(crate) ctx: &'a Exchange,
+    pub(crate) host: &'a str,
+    /// The gateway's limit.
+    pub(crate) max_body: Option<u64>,
+    pub(crate) registry: &'a Registry,
+}
+
+impl Snapshot {
+    /// Adds the domain and the namespace of a host.
+    pub(crate) fn explain_host(&self, host: &str, report: &mut Explanation) {
+        let site = self.site(host);
+        report.namespace = site.map(|site| site.namespace().to_string());
+        let domain = site.and_then(|site| site.domain.as_deref());
+        report.domain = domain.map(|domain| ExplainedDomain {
+            name: domain.name.clone(),
+            pattern: domain.pattern.clone(),
+            priority: domain.priority,
+        });
+    }
+
+    /// Adds everything from the router on.
+    pub(crate) fn explain_route(
+        &self,
+        inquiry: &Inquiry<'_>,
+        mut req: Request,
+        report: &mut Explanation,
+    ) {
+        let normal = path::normalize(req.uri().path()).into_owned();
+        report.request.normalized_path = (normal != req.uri().path()).then(|| normal.clone());
+        let Some(live) = self.site(inquiry.host) else {
+            let mut rivals = Rivals::new(None, inquiry.host, &req, &normal);
+            rivals.add_namespaces(self);
+            rivals.report(report);
+            report.reject(&no_route(&req));
+            report.summary = format!(
+                "no domain matches the host `{}`, and there is no namespace `default`",
+                inquiry.host
+            );
+            return;
+        };
+        let versions = self.versions(live, inquiry, &req, report);
+        let site = versions.as_ref().map_or(live, |versions| &versions.serving);
+        let kept = self.kept_of(versions.as_ref().and_then(|v| v.candidate));
+        let found = site.look(None, inquiry.ctx, &req);
+        if found.is_ok() {
+            let mut rivals = Rivals::new(Some(&*site.table), inquiry.host, &req, &normal);
+            rivals.add_own();
+            rivals.add_namespaces(self);
+            if let Some(versions) = &versions {
+                rivals.add_version(&versions.other.table, &versions.other_name);
+            }
+            rivals.report(report);
+        }
+        let error = match found {
+            Ok((Resolved::Route(route, params), seen)) => {
+                if let Some(seen) = seen {
+                    replace_path(&mut req, &seen);
+                }
+                if let Some(shown) = &mut report.route {
+                    shown.params.extend(params.iter().cloned());
+                }
+                inquiry.ctx.set_route(route.info.clone(), params);
+                let stack = Stack::of(kept, inquiry.registry, site.namespace(), Some(&*route));
+                return self.explain_stack(site, &route, &stack, inquiry, &req, report);
+            }
+            Ok((Resolved::MethodNotAllowed(methods), _)) => wrong_method(&methods),
+            Ok((Resolved::NotFound, _)) => no_route(&req),
+            Err(error) => error,
+        };
+        let stack = Stack::of(kept, inquiry.registry, site.namespace(), None);
+        stack.report_outer(&site.table.first, report);
+        if !responds_to_preflight(&site.table.first, &req, report) {
+            report.reject(&error);
+        }
+    }
+
+    /// Adds what happens in the stack of a route.
+    fn explain_stack(
+        &self,
+        site: &Site,
+        route: &Arc<CompiledRoute>,
+        stack: &Stack<'_>,
+        inquiry: &Inquiry<'_>,
+        req: &Request,
+        report: &mut Explanation,
+    ) {
+        let (ctx, name) = (inquiry.ctx, &route.info.name);
+        if responds_to_preflight(&route.first, req, report) {
+            return stack.report_outer(&route.first, report);
+        }
+        let mut redirects = site.table.routes.iter().flat_map(|own| &own.redirect);
+        if redirects.any(|redirect| Arc::ptr_eq(redirect, route)) {
+            let response = to_other_slash(ctx, req.uri().path(), req.uri().query());
+            report.redirect(&response, &format!("`trailing_slash` of route `{name}`"));
+            return stack.report_outer(&route.first, report);
+        }
+        if route.guards.is_none() && route.info.extractors.is_none() {
+            return stack.report_own_path(report);
+        }
+        let limit = route.max_body.or(inquiry.max_body);
+        let limit = limit.filter(|bytes| *bytes != u64::MAX);
+        report.max_body = Some(limit.map_or("none".to_owned(), |b| Size::new(b).to_string()));
+        if let Some(limit) = limit.filter(|limit| declared_length(req) > *limit) {
+            let detail = format!("the request body is larger than {limit} bytes");
+            report.reject(&Error::new(ErrorKind::BodyTooLarge).with_detail(detail));
+            return stack.report_outer(&route.first, report);
+        }
+        let handler = stack.report(route, report);
+        let (outcome, summary) = match (handler, route.info.service.as_deref()) {
+            (None, Some(service)) => (
+                Outcome::Proxy,
+                format!("route `{name}` sends the request to service `{service}`"),
+            ),
+            (Some(handler), Some(service)) => (
+                Outcome::Handler,
+                format!(
+                    "{handler} of route `{name}` responds, or passes the request on to service `{service}`"
+                ),
+            ),
+            (Some(handler), None) => (
+                Outcome::Handler,
+                format!("{handler} of route `{name}` responds"),
+            ),
+            (None, None) => (
+                Outcome::Handler,
+                format!("route `{name}` of the program responds"),
+            ),
+        };
+        report.conclude(outcome, summary);
+        service::explain(route, self.via.as_ref(), ctx, req, report);
+    }
+}
+
+/// Concludes that a plugin responds, if the request is a CORS preflight and there is one of those that come `first`.
+fn responds_to_preflight(first: &[Plugged], req: &Request, report: &mut Explanation) -> bool {
+    let has = |name: header::HeaderName| req.headers().contains_key(name);
+    if req.method() != Method::OPTIONS
+        || !has(header::ORIGIN)
+        || !has(header::ACCESS_CONTROL_REQUEST_METHOD)
+    {
+        return false;
+    }
+    let Some(plugin) = first.first() else {
+        let note = "the request is a CORS preflight, but no plugin `cors` applies, so it is routed like any OPTIONS request";
+        report.notes.push(note.to_owned());
+        return false;
+    };
+    let summary = format!(
+        "plugin `{}` responds to the preflight, and its settings decide whether the origin is allowed",
+        plugin.hooks.name()
+    );
+    report.conclude(Outcome::Preflight, summary);
+    true
+}
+
+fn declared_length(req: &Request) -> u64 {
+    let length = req.headers().get(header::CONTENT_LENGTH);
+    let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
+    length.unwrap_or(0)
+}
+
+/// A request with the same head, for steps that change or consume it.
+fn copy_of(req: &Request) -> Request {
+    let mut copy = Request::new(Body::empty());
+    *copy.method_mut() = req.method().clone();
+    *copy.uri_mut() = req.uri().clone();
+    *copy.headers_mut() = req.headers().clone();
+    copy
+}

@@ -1,0 +1,291 @@
+//! The explanation of a request, as the Admin API returns it. The comments on fields appear in the OpenAPI document.
+
+use dgate_core::{Error, ErrorKind, Response};
+use http::{HeaderName, HeaderValue};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What the gateway would do with a request. Fields that do not apply are absent.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Explanation {
+    /// The revision that serves requests on this node.
+    pub(crate) revision: u64,
+    pub(crate) outcome: Outcome,
+    /// The outcome as a sentence.
+    pub(crate) summary: String,
+    /// The response, if the gateway creates it itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) response: Option<ExplainedResponse>,
+    pub(crate) request: ExplainedRequest,
+    /// The domain that matches the host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) domain: Option<ExplainedDomain>,
+    /// The namespace of the domain, or else `default` if it exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) namespace: Option<String>,
+    /// The version that serves the request, if the namespace has a rollout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rollout: Option<ExplainedRollout>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) route: Option<ExplainedRoute>,
+    /// Routes that match too or nearly match, nearest first. At most 20, and at most 5 for each reason.
+    pub(crate) other_routes: Vec<OtherRoute>,
+    /// The number of such routes that are not listed.
+    pub(crate) other_routes_omitted: usize,
+    /// The plugins that the request passes, outermost first.
+    pub(crate) plugins: Vec<ExplainedHooks>,
+    /// The modules that the request passes after the plugins, outermost first.
+    pub(crate) modules: Vec<ExplainedHooks>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<ExplainedService>,
+    /// Maximum size of the request body, such as `10MiB`, or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_body: Option<String>,
+    /// What is decided only at run time, and what the explanation assumes.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Who responds: a service (`proxy`), a plugin, module or program (`handler`), `cors` (`preflight`), or the gateway.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Outcome {
+    Proxy,
+    Handler,
+    Preflight,
+    Redirect,
+    Rejected,
+    MethodNotAllowed,
+    #[default]
+    NoRoute,
+}
+
+/// The request as the router sees it.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedRequest {
+    pub(crate) method: String,
+    /// `http` or `https`, of the connection to the gateway.
+    pub(crate) scheme: String,
+    pub(crate) host: String,
+    pub(crate) path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) query: Option<String>,
+    /// The path that routes are matched against, if it differs from `path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) normalized_path: Option<String>,
+    /// The address of the client. Absent if a trusted proxy reports an invalid one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_ip: Option<String>,
+    /// Whether the address that connects is in `proxy.trusted_proxies`.
+    pub(crate) trusted_proxy: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedResponse {
+    pub(crate) status: u16,
+    /// The `code` of the problem document.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) code: Option<String>,
+    /// The `detail` of the problem document.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) detail: Option<String>,
+    /// The cause, which the client does not learn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+    /// Headers that belong to the status, such as `allow` and `location`.
+    pub(crate) headers: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedDomain {
+    pub(crate) name: String,
+    /// The pattern that matches.
+    pub(crate) pattern: String,
+    pub(crate) priority: i32,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedRollout {
+    pub(crate) id: u64,
+    /// `live` or `candidate`: the version that the other fields describe.
+    pub(crate) version: String,
+    /// The share of the candidate, in percent.
+    pub(crate) share: f64,
+    /// False if chance or the authenticated consumer decides.
+    pub(crate) certain: bool,
+    /// The reason for the version.
+    pub(crate) detail: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedRoute {
+    pub(crate) name: String,
+    /// The path pattern that matches.
+    pub(crate) path: String,
+    /// The host pattern that matches, if the route has hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<String>,
+    /// Empty if the route takes all methods.
+    pub(crate) methods: Vec<String>,
+    pub(crate) priority: i32,
+    /// The parameters of the path, decoded.
+    pub(crate) params: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct OtherRoute {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// Its path pattern that is nearest to the request.
+    pub(crate) path: String,
+    pub(crate) reason: Reason,
+    /// The reason as a sentence. It never has the value that a condition expects.
+    pub(crate) detail: String,
+}
+
+/// Why a route does not get the request.
+// Routes are listed in the order of the variants.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Reason {
+    Rollout,
+    Method,
+    Header,
+    Query,
+    TrailingSlash,
+    Case,
+    Host,
+    Namespace,
+    Priority,
+    Precedence,
+    Path,
+}
+
+/// A plugin or a module, without its settings.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedHooks {
+    pub(crate) name: String,
+    /// Where it is listed: `global`, `namespace`, `service` or `route`.
+    pub(crate) origin: String,
+    /// Empty for a plugin that is only a layer.
+    pub(crate) hooks: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedService {
+    pub(crate) name: String,
+    /// The policy of its load balancer.
+    pub(crate) load_balancer: String,
+    /// The state of its circuit breaker with scope `service`: `closed`, `half_open` or `open`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) breaker: Option<String>,
+    /// The service that gets the request while the circuit is open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fallback: Option<String>,
+    /// At most 50. A host name has one for each address whose state is known.
+    pub(crate) endpoints: Vec<ExplainedEndpoint>,
+    /// The number of endpoints that are not listed.
+    pub(crate) endpoints_omitted: usize,
+    pub(crate) timeouts: ExplainedTimeouts,
+    pub(crate) retries: ExplainedRetries,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedEndpoint {
+    /// As in the statistics.
+    pub(crate) url: String,
+    /// The weight of the URL.
+    pub(crate) weight: u32,
+    /// `healthy`, `unhealthy`, `ejected`, `unreachable` or `unresolved`. Absent if nothing is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) health: Option<String>,
+    /// `closed`, `half_open` or `open`. Absent without a circuit breaker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) breaker: Option<String>,
+    /// The URL that it would get, unless a plugin or module changes the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upstream_url: Option<String>,
+    /// The `Host` header that it would get.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<String>,
+}
+
+/// The timeouts of the route and its service, with their defaults. Each is a duration such as `5s`, or `none`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedTimeouts {
+    pub(crate) connect: String,
+    pub(crate) request: String,
+    pub(crate) attempt: String,
+    pub(crate) idle: String,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct ExplainedRetries {
+    /// Maximum number of retries of this request.
+    pub(crate) attempts: u32,
+    /// When it is retried.
+    pub(crate) detail: String,
+}
+
+impl Explanation {
+    pub(crate) fn conclude(&mut self, outcome: Outcome, summary: impl Into<String>) {
+        (self.outcome, self.summary, self.response) = (outcome, summary.into(), None);
+    }
+
+    /// Concludes that the request gets this error.
+    pub(crate) fn reject(&mut self, error: &Error) {
+        let detail = error.detail();
+        match error.kind() {
+            ErrorKind::NoRoute => self.conclude(Outcome::NoRoute, detail),
+            ErrorKind::MethodNotAllowed => self.conclude(Outcome::MethodNotAllowed, detail),
+            _ => self.conclude(
+                Outcome::Rejected,
+                format!("the request is rejected: {detail}"),
+            ),
+        }
+        self.response = Some(ExplainedResponse {
+            status: error.status().as_u16(),
+            code: Some(error.code().to_owned()),
+            detail: Some(detail.to_owned()),
+            reason: error.cause_text(),
+            headers: texts(error.headers().iter().map(|(name, value)| (name, value))),
+        });
+    }
+
+    /// Concludes that the request gets this redirect, because of a `setting`.
+    pub(crate) fn redirect(&mut self, response: &Response, setting: &str) {
+        let headers = texts(response.headers().iter());
+        let location = headers.get("location").map_or("", String::as_str);
+        let summary = format!("{setting} redirects the request to {location}");
+        self.conclude(Outcome::Redirect, summary);
+        self.response = Some(ExplainedResponse {
+            status: response.status().as_u16(),
+            code: None,
+            detail: None,
+            reason: None,
+            headers,
+        });
+    }
+}
+
+fn texts<'a>(
+    headers: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>,
+) -> BTreeMap<String, String> {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    headers
+        .map(|(name, value)| (name.to_string(), text(value)))
+        .collect()
+}

@@ -1,0 +1,372 @@
+//! Names the route that wins, and says why others lose: those that match too, and those that nearly match.
+
+use super::super::matcher::Matchers;
+use super::super::router::{Candidate, Methods, Pattern};
+use super::super::table::Table;
+use super::super::{CompiledRoute, Snapshot};
+use super::report::{ExplainedRoute, Explanation, OtherRoute, Reason};
+use super::similar;
+use crate::resource::Spec;
+use dgate_core::Request;
+use http::{Method, header};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+/// Maximum number of listed routes.
+const MOST: usize = 20;
+/// Maximum number for each reason, so that the routes of a thousand other hosts do not hide all others.
+const MOST_ALIKE: usize = 5;
+/// Maximum number of hosts in a sentence.
+const MOST_HOSTS: usize = 3;
+/// The pattern that says nothing about what a route is for.
+const ALL_PATHS: &str = "/**";
+
+type Entry<'a> = Candidate<'a, Arc<CompiledRoute>>;
+type Fault = (Reason, String);
+
+/// The routes that compete for a request.
+pub(super) struct Rivals<'a> {
+    /// The namespace of the host.
+    table: Option<&'a Table>,
+    host: &'a str,
+    req: &'a Request,
+    /// The normalized path.
+    path: &'a str,
+    /// The method that the router looks for. For a preflight, it is that of the later request.
+    method: Method,
+    is_preflight: bool,
+    winner: Option<Entry<'a>>,
+    /// Each with the number of its faults.
+    losers: Vec<(usize, OtherRoute)>,
+}
+
+impl<'a> Rivals<'a> {
+    pub(super) fn new(
+        table: Option<&'a Table>,
+        host: &'a str,
+        req: &'a Request,
+        path: &'a str,
+    ) -> Self {
+        let found = table.and_then(|table| winner(table, host, req, path));
+        let is_preflight = found
+            .as_ref()
+            .is_some_and(|(_, is_preflight)| *is_preflight);
+        let later = req.headers().get(header::ACCESS_CONTROL_REQUEST_METHOD);
+        let later = later.and_then(|value| Method::from_bytes(value.as_bytes()).ok());
+        Self {
+            table,
+            host,
+            req,
+            path,
+            method: later
+                .filter(|_| is_preflight)
+                .unwrap_or_else(|| req.method().clone()),
+            is_preflight,
+            winner: found.map(|(winner, _)| winner),
+            losers: Vec::new(),
+        }
+    }
+
+    /// Adds the routes of the request's namespace.
+    pub(super) fn add_own(&mut self) {
+        let Some(table) = self.table else { return };
+        for entry in table.router.candidates(self.host, self.path, true) {
+            let mut faults = self.faults(&entry);
+            let is_elsewhere = faults.iter().any(|(reason, _)| *reason == Reason::Host);
+            if is_elsewhere && (faults.len() > 1 || self.is_unrelated(&entry)) {
+                continue;
+            }
+            if let Some(winner) = self.winner.as_ref().filter(|_| faults.is_empty()) {
+                faults.push(outranked(&entry, winner));
+            }
+            self.add(&entry, faults);
+        }
+        let other = similar::other_slash(self.path);
+        let how = if other.ends_with('/') {
+            "with"
+        } else {
+            "without"
+        };
+        let detail = format!("it matches `{other}`, {how} the trailing slash");
+        self.add_for_path(table, &other, (Reason::TrailingSlash, detail));
+        // A route for a specific path is hardly reached by a typing error.
+        let is_lost = self.winner.as_ref().is_none_or(|w| w.path == ALL_PATHS);
+        for guess in similar::guesses(self.path, table.router.paths(self.host)) {
+            let path = guess.path;
+            let fault = match guess.errors {
+                0 => (
+                    Reason::Case,
+                    format!("it matches `{path}`, and paths are case-sensitive"),
+                ),
+                _ if is_lost => (
+                    Reason::Path,
+                    format!("it matches the similar path `{path}`"),
+                ),
+                _ => continue,
+            };
+            self.add_for_path(table, &path, fault);
+        }
+    }
+
+    /// Adds the routes that would match with another path, and do not match the real one.
+    fn add_for_path(&mut self, table: &Table, path: &str, fault: Fault) {
+        let known = table.router.candidates(self.host, self.path, false);
+        let known: HashSet<_> = known.iter().map(|entry| &entry.value.info.name).collect();
+        for entry in table.router.candidates(self.host, path, false) {
+            if !known.contains(&entry.value.info.name) {
+                let faults = [vec![fault.clone()], self.faults(&entry)].concat();
+                self.add(&entry, faults);
+            }
+        }
+    }
+
+    /// Adds the routes that would match if the host belonged to their namespace.
+    pub(super) fn add_namespaces(&mut self, snapshot: &Snapshot) {
+        let mut patterns = HashMap::new();
+        for site in snapshot.domains.values() {
+            if let Some(domain) = &site.domain {
+                patterns.entry(site.namespace()).or_insert(&domain.pattern);
+            }
+        }
+        let own = self.table.map(|table| &table.namespace);
+        for table in snapshot.kept.tables().filter(|t| Some(&t.namespace) != own) {
+            let namespace = &table.namespace;
+            for entry in table.router.candidates(self.host, self.path, false) {
+                if self.is_unrelated(&entry) || !self.faults(&entry).is_empty() {
+                    continue;
+                }
+                let reach = match patterns.get(namespace) {
+                    _ if &**namespace == "default" => "gets the hosts without a domain".to_owned(),
+                    Some(pattern) => format!("has a domain for `{pattern}`"),
+                    None => "has no domain".to_owned(),
+                };
+                let detail =
+                    format!("it matches, but is in namespace `{namespace}`, which {reach}");
+                self.add(&entry, vec![(Reason::Namespace, detail)]);
+            }
+        }
+    }
+
+    /// Adds the route that wins in the other version of a rollout.
+    pub(super) fn add_version(&mut self, other: &Table, name: &str) {
+        if let Some((entry, _)) = winner(other, self.host, self.req, self.path) {
+            let detail = format!("it gets this request in {name}");
+            self.add(&entry, vec![(Reason::Rollout, detail)]);
+        }
+    }
+
+    /// Adds the winner and the nearest losers to the report.
+    pub(super) fn report(mut self, report: &mut Explanation) {
+        report.route = self.winner.as_ref().map(|winner| ExplainedRoute {
+            name: winner.value.info.name.to_string(),
+            path: winner.path.to_owned(),
+            host: winner.host.map(|(pattern, _)| pattern.to_owned()),
+            methods: match winner.methods.is_all() {
+                true => Vec::new(),
+                false => (winner.methods.allow_header().split(", "))
+                    .map(str::to_owned)
+                    .collect(),
+            },
+            priority: winner.priority,
+            params: BTreeMap::new(),
+        });
+        let is_head =
+            |w: &Entry<'_>| self.method == Method::HEAD && !w.methods.contains(&Method::HEAD);
+        if self.winner.as_ref().is_some_and(is_head) {
+            let note = "no route takes HEAD here, so the route for GET gets the request";
+            report.notes.push(note.to_owned());
+        }
+        let rank = |(faults, route): &(usize, OtherRoute)| {
+            // A route that matches for one of its hosts has not lost because of another one.
+            let is_elsewhere = route.reason == Reason::Host;
+            (is_elsewhere, *faults, route.reason)
+        };
+        self.losers.sort_by_key(rank);
+        let mut seen = HashSet::new();
+        (self.losers)
+            .retain(|(_, route)| seen.insert((route.namespace.clone(), route.name.clone())));
+        self.losers.sort_by_cached_key(|(faults, route)| {
+            let names = (route.namespace.clone(), route.name.clone());
+            (*faults, route.reason, Reverse(route.path.len()), names)
+        });
+        let (all, mut alike) = (self.losers.len(), BTreeMap::new());
+        let has_room = |route: &OtherRoute| {
+            let count: &mut usize = alike.entry(route.reason).or_default();
+            *count += 1;
+            *count <= MOST_ALIKE
+        };
+        let routes = self.losers.into_iter().map(|(_, route)| route);
+        report.other_routes = routes.filter(has_room).take(MOST).collect();
+        report.other_routes_omitted = all - report.other_routes.len();
+    }
+
+    fn add(&mut self, entry: &Entry<'_>, faults: Vec<Fault>) {
+        let info = &entry.value.info;
+        let is_winner = self.winner.as_ref().is_some_and(|winner| {
+            winner.value.info.name == info.name && winner.value.info.namespace == info.namespace
+        });
+        let Some((reason, _)) = faults.first().filter(|_| !is_winner) else {
+            return;
+        };
+        let details: Vec<&str> = faults.iter().map(|(_, detail)| &**detail).collect();
+        let route = OtherRoute {
+            namespace: info.namespace.to_string(),
+            name: info.name.to_string(),
+            path: entry.path.to_owned(),
+            reason: *reason,
+            detail: details.join("; "),
+        };
+        self.losers.push((faults.len(), route));
+    }
+
+    /// Whether a route of another host or namespace matches only because it takes all paths, and another one has won.
+    fn is_unrelated(&self, entry: &Entry<'_>) -> bool {
+        self.winner.is_some() && entry.path == ALL_PATHS
+    }
+
+    /// The conditions of a route that the request does not meet, besides the path.
+    fn faults(&self, entry: &Entry<'_>) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        if let Some((pattern, false)) = entry.host {
+            let detail = format!("it is only for {}", hosts(entry.value, pattern));
+            faults.push((Reason::Host, detail));
+        }
+        if !self.takes_method(entry.methods) {
+            let detail = format!("it takes only {}", entry.methods.allow_header());
+            faults.push((Reason::Method, detail));
+        }
+        if self.meets(entry.matchers) {
+            return faults;
+        }
+        // The expected values are not shown, because a condition may be a shared secret.
+        for condition in &entry.matchers.headers {
+            let mut one = Matchers::default();
+            one.headers.push(condition.clone());
+            let name = &condition.0;
+            let detail = match self.req.headers().contains_key(name) {
+                _ if self.meets(&one) => continue,
+                true => format!("it needs another value of the header `{name}`"),
+                false => format!("it needs the header `{name}`"),
+            };
+            faults.push((Reason::Header, detail));
+        }
+        for condition in &entry.matchers.query {
+            let mut one = Matchers::default();
+            one.query.push(condition.clone());
+            let name = &condition.0;
+            let detail = match self.has_parameter(name) {
+                _ if self.meets(&one) => continue,
+                true => format!("it needs another value of the query parameter `{name}`"),
+                false => format!("it needs the query parameter `{name}`"),
+            };
+            faults.push((Reason::Query, detail));
+        }
+        faults
+    }
+
+    fn takes_method(&self, methods: &Methods) -> bool {
+        let takes_head = |winner: &Entry<'_>| winner.methods.contains(&Method::HEAD);
+        let as_get = self.method == Method::HEAD && !self.winner.as_ref().is_some_and(takes_head);
+        methods.contains(&self.method) || as_get && methods.contains(&Method::GET)
+    }
+
+    fn meets(&self, matchers: &Matchers) -> bool {
+        let (headers, query) = (self.req.headers(), self.req.uri().query());
+        match self.is_preflight {
+            true => matchers.may_match(headers, query, true),
+            false => matchers.matches(headers, query),
+        }
+    }
+
+    fn has_parameter(&self, name: &str) -> bool {
+        let pairs = self.req.uri().query().unwrap_or_default().split('&');
+        let mut names = pairs.filter_map(|pair| pair.split('=').next());
+        names.any(|known| super::super::path::decode_query(known) == name)
+    }
+}
+
+/// The entry that the router chooses, and whether it does so for a preflight.
+fn winner<'t>(
+    table: &'t Table,
+    host: &str,
+    req: &Request,
+    path: &str,
+) -> Option<(Entry<'t>, bool)> {
+    let lookup = table.lookup(None, req, path);
+    let preflight = table.preflight(&lookup);
+    let is_preflight = preflight.is_some();
+    let found = preflight.or_else(|| table.find(&lookup, path).ok())?;
+    let mut entries = table.router.candidates(host, path, false).into_iter();
+    let entry = entries.find(|entry| std::ptr::eq(entry.value, found.value))?;
+    Some((entry, is_preflight))
+}
+
+/// The first hosts of a route. A route of a program has only the `pattern` at hand.
+fn hosts(route: &CompiledRoute, pattern: &str) -> String {
+    let declared = route.guards.as_ref().map(|guards| &guards.route.spec);
+    let Some(Spec::Route(declared)) = declared else {
+        return format!("`{pattern}`");
+    };
+    let first = declared.hosts.iter().take(MOST_HOSTS);
+    let list: Vec<_> = first.map(|host| format!("`{host}`")).collect();
+    match declared.hosts.len() - list.len() {
+        0 => list.join(", "),
+        more => format!("{} and {more} more", list.join(", ")),
+    }
+}
+
+/// Why a route that matches comes after the winner. The criteria are in the order of the router.
+fn outranked(loser: &Entry<'_>, winner: &Entry<'_>) -> Fault {
+    let (name, path) = (&winner.value.info.name, winner.path);
+    if loser.priority < winner.priority {
+        let detail = match winner.value.guards.is_none() && winner.priority == i32::MAX {
+            true => "it matches too, but the paths of plugins come before all routes".to_owned(),
+            false => format!(
+                "it matches too, but has priority {}, and route `{name}` has {}",
+                loser.priority, winner.priority
+            ),
+        };
+        return (Reason::Priority, detail);
+    }
+    let is_regex = |entry: &Entry<'_>| entry.path.starts_with('~');
+    let why = match (winner.host, loser.host) {
+        (Some((host, _)), None) => {
+            format!("routes for the host `{host}` come before those without hosts")
+        }
+        (Some((host, _)), Some((own, _))) if host != own => {
+            format!("the host `{host}` comes before `{own}`")
+        }
+        _ if is_regex(winner) && !is_regex(loser) => {
+            "a regular expression comes before paths with parameters or wildcards".to_owned()
+        }
+        _ if is_regex(winner) && path.len() > loser.path.len() => {
+            "the longer regular expression comes first".to_owned()
+        }
+        _ if loser.is_twin && !winner.is_twin => {
+            format!("only through `trailing_slash`, and route `{name}` has the path `{path}`")
+        }
+        _ if !is_regex(winner) && !is_same_path(path, loser.path) => {
+            format!("`{path}` is more specific")
+        }
+        _ if winner.matchers.count() > loser.matchers.count() => {
+            format!("route `{name}` has more conditions on headers and the query")
+        }
+        _ if loser.methods.is_all() && !winner.methods.is_all() => {
+            format!("route `{name}` names its methods")
+        }
+        _ if path.contains("{*") && loser.path.ends_with("**") => {
+            format!("`{path}` is more specific")
+        }
+        _ => format!("route `{name}` has the same rank and comes first by its name"),
+    };
+    (Reason::Precedence, format!("it matches too, but {why}"))
+}
+
+/// Whether two patterns differ only in the names of their parameters, or in the kind of their rest.
+fn is_same_path(one: &str, other: &str) -> bool {
+    let both = Pattern::parse(one).ok().zip(Pattern::parse(other).ok());
+    both.is_some_and(|(a, b)| {
+        a.segments == b.segments && a.rest.is_some() == b.rest.is_some() && a.regex == b.regex
+    })
+}

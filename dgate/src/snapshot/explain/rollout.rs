@@ -1,0 +1,155 @@
+//! Finds the version of a request in a rollout. The split routes a copy of the request, and its result is compared with
+//! those of both versions.
+
+use super::super::router::Methods;
+use super::super::split::Split;
+use super::super::{Resolved, Site, Snapshot};
+use super::report::{ExplainedRollout, Explanation};
+use super::{Inquiry, copy_of};
+use crate::resource::rollout::{Percent, Step};
+use dgate_core::exchange::Observer;
+use dgate_core::metrics::RouteMetrics;
+use dgate_core::upstream::HashKey;
+use dgate_core::{Error, ErrorKind, Exchange, Request, Response};
+use std::sync::Arc;
+
+/// The two versions of a namespace.
+pub(super) struct Versions {
+    /// The one that the explanation describes.
+    pub(super) serving: Site,
+    /// The id of the rollout, if that is its candidate.
+    pub(super) candidate: Option<u64>,
+    pub(super) other: Site,
+    /// The other one in a sentence.
+    pub(super) other_name: String,
+}
+
+/// Marks the exchange of an explanation. It also takes the place of the observer, and a rollout neither counts nor copies
+/// an exchange that has one.
+#[derive(Clone)]
+pub(in crate::snapshot) struct Uncounted;
+
+impl Observer for Uncounted {
+    fn responded(&self, _: &mut Response, _: Option<ErrorKind>) {}
+    fn module_limit(&self) {}
+    fn ended(&self, _: Option<ErrorKind>) {}
+    fn candidate(&self) -> Option<(u64, &RouteMetrics)> {
+        None
+    }
+}
+
+/// The result of the router, in a form that can be compared.
+#[derive(PartialEq)]
+enum Routing {
+    /// The address of the route. Both versions share the routes that the rollout does not change.
+    Route(usize),
+    MethodNotAllowed(Methods),
+    NotFound,
+    Rejected,
+}
+
+impl Routing {
+    fn of(result: Result<Resolved, Error>) -> Self {
+        match result {
+            Ok(Resolved::Route(route, _)) => Self::Route(Arc::as_ptr(&route).addr()),
+            Ok(Resolved::MethodNotAllowed(methods)) => Self::MethodNotAllowed(methods),
+            Ok(Resolved::NotFound) => Self::NotFound,
+            Err(_) => Self::Rejected,
+        }
+    }
+}
+
+impl Snapshot {
+    /// Adds the rollout of a namespace to the report, if it has one.
+    pub(super) fn versions(
+        &self,
+        live: &Site,
+        inquiry: &Inquiry<'_>,
+        req: &Request,
+        report: &mut Explanation,
+    ) -> Option<Versions> {
+        let split = self.split(live)?;
+        let (id, share) = (split.rollout.id, split.rollout.share());
+        let candidate = Site::of(self.kept_of(Some(id)).table(live.namespace())?.clone());
+        let ctx = Exchange::new(inquiry.ctx.client().clone());
+        ctx.set_observer(Uncounted);
+        ctx.vars().insert(Uncounted);
+        let [of_live, of_candidate] = [live, &candidate]
+            .map(|site| Routing::of(site.look(None, &ctx, req).map(|(found, _)| found)));
+        let chosen = Routing::of(split.resolve(live, &ctx, &mut copy_of(req), inquiry.max_body));
+        let (is_candidate, certain, detail) = if of_live == of_candidate {
+            let detail = "both versions treat this request in the same way";
+            (false, true, detail.to_owned())
+        } else if chosen != of_live && chosen != of_candidate {
+            // The stack forks after the authentication.
+            let detail = format!("the authenticated consumer decides: {share} get the candidate");
+            let is_all = share == Percent::ALL;
+            (is_all, is_all || share.0 == 0, detail)
+        } else {
+            reason(split, &ctx, req, chosen == of_candidate)
+        };
+        let version = if is_candidate { "candidate" } else { "live" };
+        report.rollout = Some(ExplainedRollout {
+            id,
+            version: version.to_owned(),
+            share: f64::from(share.0) / 100.0,
+            certain,
+            detail,
+        });
+        let live = Site::of(live.table.clone());
+        let (serving, other, other_name) = match is_candidate {
+            true => (candidate, live, "the live version".to_owned()),
+            false => (live, candidate, format!("the candidate of rollout {id}")),
+        };
+        Some(Versions {
+            serving,
+            candidate: is_candidate.then_some(id),
+            other,
+            other_name,
+        })
+    }
+}
+
+/// Whether to describe the candidate, whether that is certain, and why. The split has chosen `is_candidate`.
+fn reason(
+    split: &Split,
+    ctx: &Exchange,
+    req: &Request,
+    is_candidate: bool,
+) -> (bool, bool, String) {
+    let (settings, share) = (&split.rollout.settings, split.rollout.share());
+    // The name and the value are not shown, because they are a kind of password.
+    let is_previewed = settings.preview.as_ref().is_some_and(|preview| {
+        let value = req.headers().get(&*preview.header);
+        value.is_some_and(|value| value == &*preview.value)
+    });
+    let is_bound = is_previewed || share == Percent::ALL;
+    let detail = match settings.sticky.0.as_option() {
+        _ if is_candidate && is_previewed => "the request has the preview header".to_owned(),
+        _ if split.rollout.serving() == Step::Shadow && !is_previewed => {
+            "in the step `shadow`, the candidate gets only copies of GET and HEAD requests"
+                .to_owned()
+        }
+        _ if is_bound && !is_candidate => {
+            "this node has suspended the rollout: see its log".to_owned()
+        }
+        _ if share == Percent::ALL => "the candidate gets all requests".to_owned(),
+        _ if share.0 == 0 => "the candidate has a share of 0%".to_owned(),
+        // A random result would differ from one explanation to the next.
+        None => {
+            let detail = format!("chance decides: {share} of these requests get the candidate");
+            return (false, false, detail);
+        }
+        Some(key) => {
+            let has_key = key.hash_of(ctx, req.headers(), req.uri()).is_some();
+            let key = if has_key { key } else { &HashKey::ClientIp };
+            if !has_key && ctx.client_ip().is_none() {
+                let detail = "chance decides, because the address of the client is unknown";
+                return (false, false, detail.to_owned());
+            }
+            let side = if is_candidate { "within" } else { "outside" };
+            format!("the hash of `{key}` is {side} the share of {share}")
+        }
+    };
+    (is_candidate, true, detail)
+}

@@ -1,0 +1,284 @@
+//! Describes the service of a route: its endpoints with their state, the request that each would get, timeouts and retries.
+
+use super::super::CompiledRoute;
+use super::copy_of;
+use super::report::{
+    ExplainedEndpoint, ExplainedRetries, ExplainedService, ExplainedTimeouts, Explanation, Outcome,
+};
+use crate::resource::{Route, Service, Spec};
+use dgate_core::layer::UpstreamPathLayer;
+use dgate_core::layer::retry::{Condition, RetryConfig};
+use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
+use dgate_core::pipeline::Answer;
+use dgate_core::upstream::Via;
+use dgate_core::{Body, BoxError, BoxFuture, Error, Exchange, Request, Response};
+use dgate_core::{Pipeline, Target, Upstream, units};
+use futures_util::FutureExt;
+use http::{Method, header};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tower_layer::{Layer, layer_fn};
+
+/// Maximum number of listed endpoints.
+const MOST: usize = 50;
+
+/// The default of `timeouts.connect`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Adds the service of a route, if it has one. The request is rejected if it cannot be forwarded.
+pub(super) fn explain(
+    route: &CompiledRoute,
+    via: Option<&Via>,
+    ctx: &Exchange,
+    req: &Request,
+    report: &mut Explanation,
+) {
+    let Some(guards) = &route.guards else { return };
+    let (Spec::Route(spec), Some(Spec::Service(service))) = (
+        &guards.route.spec,
+        guards.service.as_ref().map(|stored| &stored.spec),
+    ) else {
+        return;
+    };
+    let forwarding = Forwarding {
+        route,
+        spec,
+        service,
+        via,
+    };
+    let states = states_of(service);
+    let (mut endpoints, mut omitted) = (Vec::new(), 0);
+    for declared in &service.urls {
+        let Ok(target) = Target::endpoint(declared.url()) else {
+            continue;
+        };
+        let mut addresses = addresses(&target, &states);
+        let room = MOST - endpoints.len();
+        omitted += addresses.len().saturating_sub(room);
+        addresses.truncate(room);
+        if addresses.is_empty() {
+            continue;
+        }
+        let sent = forwarding.request_for(&target, declared.url(), ctx, req);
+        if let Some(Err(error)) = &sent
+            && report.outcome == Outcome::Proxy
+        {
+            report.reject(error);
+        }
+        let sent = sent.and_then(Result::ok);
+        endpoints.extend(addresses.into_iter().map(|(url, seen)| ExplainedEndpoint {
+            url,
+            weight: declared.weight(),
+            health: seen.health.map(str::to_owned),
+            breaker: seen.breaker.map(str::to_owned),
+            upstream_url: sent.as_ref().map(|sent| sent.url.clone()),
+            host: sent.as_ref().map(|sent| sent.host.clone()),
+        }));
+    }
+    let breaker = service.circuit_breaker.as_ref();
+    let retry = service.retry.clone().unwrap_or_default();
+    let described = ExplainedService {
+        name: service.name.clone(),
+        load_balancer: word(&service.load_balancer.policy),
+        breaker: states.get("").and_then(|s| s.breaker).map(str::to_owned),
+        fallback: breaker.and_then(|b| b.fallback.as_ref()?.service.clone()),
+        endpoints,
+        endpoints_omitted: omitted,
+        timeouts: timeouts(route, spec, service, &retry),
+        retries: retries(&retry, req.method()),
+    };
+    report.notes.extend(warning(&described, service));
+    let template = spec.upstream_path.as_deref().unwrap_or_default();
+    if template.contains("{consumer.") {
+        let note = "`upstream_path` has values of the consumer, which are empty here";
+        report.notes.push(note.to_owned());
+    }
+    report.service = Some(described);
+}
+
+/// The states of a service by endpoint and by host name. That of the service itself has the empty name.
+fn states_of(service: &Service) -> BTreeMap<String, Seen> {
+    let is_own = |names: &Names| *names[0] == *service.namespace && *names[1] == *service.name;
+    let own = watched().into_iter().filter(|(names, _)| is_own(names));
+    let mut states: BTreeMap<_, _> = own
+        .map(|(names, seen)| (names[2].to_string(), seen))
+        .collect();
+    for (word, all) in [
+        ("unresolved", unresolved_hosts()),
+        ("unreachable", unreachable_endpoints()),
+    ] {
+        for names in all.into_iter().filter(is_own) {
+            let seen = states.entry(names[2].to_string()).or_default();
+            seen.health = seen.health.filter(|h| *h != "healthy").or(Some(word));
+        }
+    }
+    states
+}
+
+/// The addresses of a URL that have a state, or else the URL itself.
+fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, Seen)> {
+    let (url, prefix) = (target.to_string(), format!("{target} ("));
+    let resolved = states.range(prefix.clone()..);
+    let resolved = resolved.take_while(|(name, _)| name.starts_with(&prefix));
+    let resolved: Vec<_> = resolved
+        .map(|(name, seen)| (name.clone(), seen.clone()))
+        .collect();
+    if !resolved.is_empty() {
+        return resolved;
+    }
+    let mut seen = states.get(&url).cloned().unwrap_or_default();
+    seen.health = (states.get(target.host()).and_then(|host| host.health)).or(seen.health);
+    vec![(url, seen)]
+}
+
+/// What keeps the service from responding now.
+fn warning(described: &ExplainedService, service: &Service) -> Option<String> {
+    let (name, endpoints) = (&described.name, &described.endpoints);
+    if endpoints.is_empty() {
+        return Some(format!(
+            "service `{name}` has no endpoints, so the request gets 503 unless a hook chooses the upstream"
+        ));
+    }
+    let all = |test: fn(&ExplainedEndpoint) -> bool| {
+        described.endpoints_omitted == 0 && endpoints.iter().all(test)
+    };
+    let is_open = described.breaker.as_deref() == Some("open");
+    if is_open || all(|endpoint| endpoint.breaker.as_deref() == Some("open")) {
+        let breaker = service.circuit_breaker.as_ref();
+        let result = match &described.fallback {
+            Some(other) => format!("goes to service `{other}`"),
+            None if breaker.is_some_and(|b| b.fallback.is_some()) => "gets the fallback".to_owned(),
+            None => "gets 503".to_owned(),
+        };
+        return Some(format!(
+            "the circuit of service `{name}` is open now, so the request {result}"
+        ));
+    }
+    all(|endpoint| endpoint.health.as_deref().is_some_and(|h| h != "healthy")).then(|| {
+        format!("no endpoint of service `{name}` is healthy now, so all of them are tried")
+    })
+}
+
+fn timeouts(
+    route: &CompiledRoute,
+    spec: &Route,
+    service: &Service,
+    retry: &RetryConfig,
+) -> ExplainedTimeouts {
+    let (own, shared) = (&spec.timeouts, &service.timeouts);
+    let connect = own.connect.or(shared.connect);
+    let connect = connect.map_or(Some(CONNECT_TIMEOUT), |limit| limit.get().map(Into::into));
+    let attempt = own.attempt.or(shared.attempt).and_then(|limit| limit.get());
+    let per_try = retry.per_try_timeout.filter(|_| retry.attempts > 0);
+    let attempt = attempt.into_iter().chain(per_try).map(Duration::from).min();
+    let text = |limit: Option<Duration>| {
+        limit.map_or("none".to_owned(), |time| {
+            units::Duration::from(time).to_string()
+        })
+    };
+    ExplainedTimeouts {
+        connect: text(connect),
+        request: text(route.info.body_timeout),
+        attempt: text(attempt),
+        idle: text(route.info.idle_timeout),
+    }
+}
+
+fn retries(retry: &RetryConfig, method: &Method) -> ExplainedRetries {
+    let unlisted = format!("because {method} is not in `retry.methods`");
+    let (attempts, detail) = if retry.attempts == 0 || retry.on.is_empty() {
+        (0, "retries are off".to_owned())
+    } else if retry.methods.iter().any(|listed| listed == method.as_str()) {
+        let conditions: Vec<_> = retry.on.iter().map(word).collect();
+        (retry.attempts, format!("after {}", conditions.join(", ")))
+    } else if retry.on.contains(&Condition::ConnectFailure) {
+        (
+            retry.attempts,
+            format!("only after connect_failure, {unlisted}"),
+        )
+    } else {
+        (0, format!("never, {unlisted}"))
+    };
+    ExplainedRetries { attempts, detail }
+}
+
+/// A value as it is written in the configuration.
+fn word(value: &impl Serialize) -> String {
+    let json = serde_json::to_string(value).unwrap_or_default();
+    json.trim_matches('"').to_owned()
+}
+
+/// The settings that determine the request for an endpoint.
+struct Forwarding<'a> {
+    route: &'a CompiledRoute,
+    spec: &'a Route,
+    service: &'a Service,
+    via: Option<&'a Via>,
+}
+
+/// What an endpoint would get.
+#[derive(Clone)]
+struct Sent {
+    url: String,
+    host: String,
+}
+
+impl Forwarding<'_> {
+    /// Passes a request through the real forwarding rules. Their upstream has no name and no state, so it counts nothing.
+    /// [`Capture`] replaces its client, and its URL has an address, so nothing is resolved and no connection is made.
+    fn request_for(
+        &self,
+        target: &Target,
+        declared: &str,
+        ctx: &Exchange,
+        req: &Request,
+    ) -> Option<Result<Sent, Error>> {
+        let slash = if declared.ends_with('/') { "/" } else { "" };
+        let preserve_host = (self.spec.preserve_host).unwrap_or(self.service.preserve_host);
+        let mut builder = Upstream::builder()
+            .endpoint(format!("http://127.0.0.1{}{slash}", target.base_path()))
+            .preserve_host(preserve_host)
+            .disable_query_params(self.service.disable_query_params)
+            .layer(layer_fn(|_: Pipeline| Pipeline::of(Capture)));
+        if let Some(via) = self.via {
+            builder = builder.via(via.clone());
+        }
+        let upstream = builder.build().ok()?;
+        let mut stack = (upstream.strip_prefix(self.route.info.prefixes.clone())).pipeline();
+        if let Some(template) = &self.spec.upstream_path {
+            stack = UpstreamPathLayer::new(template).ok()?.layer(stack);
+        }
+        let response = match stack.answer_in(ctx.clone(), copy_of(req)).now_or_never()? {
+            Ok(response) => response,
+            Err(error) => return Some(Err(Error::classify(error))),
+        };
+        let Sent { url, host } = response.extensions().get::<Sent>()?.clone();
+        let origin = target.origin();
+        let colon = if origin.starts_with("unix:") { ":" } else { "" };
+        Some(Ok(Sent {
+            url: format!("{origin}{colon}{url}"),
+            host: match preserve_host {
+                true => host,
+                false => target.authority().to_owned(),
+            },
+        }))
+    }
+}
+
+/// Responds with the target and the host of the request in the extensions.
+struct Capture;
+
+impl Answer for Capture {
+    fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let target = req.uri().path_and_query().map_or("/", |t| t.as_str());
+        let host = req.headers().get(header::HOST);
+        let host = host.and_then(|host| host.to_str().ok());
+        let mut response = Response::new(Body::empty());
+        response.extensions_mut().insert(Sent {
+            url: target.to_owned(),
+            host: host.unwrap_or_default().to_owned(),
+        });
+        Box::pin(std::future::ready(Ok(response)))
+    }
+}

@@ -1,0 +1,240 @@
+//! Compares explanations with real requests, for random configurations. `EXPLAIN_SEEDS=1000` runs more of them.
+
+use super::explain;
+use dgate_tests::client::{Conn, Reply};
+use dgate_tests::gateway::TestGateway;
+use dgate_tests::upstream::TestUpstream;
+use fastrand::Rng;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+const SEEDS: u64 = 10;
+const ROUTES: usize = 14;
+const REQUESTS: usize = 70;
+
+const PATTERNS: &[&str] = &[
+    "/",
+    "/a",
+    "/a/",
+    "/a/b",
+    "/a/{id}",
+    "/a/{id}/",
+    "/a/**",
+    "/a/b/**",
+    "/b/{*id}",
+    "/*/b",
+    "/{id}/b",
+    "/b/x-{id}",
+    "/b/{id:[0-9]+}",
+    "~^/a/(?<id>[0-9]+)",
+    "~b$",
+    "/**",
+    "/**",
+];
+const SEGMENTS: &[&str] = &[
+    "a", "a", "a", "a", "b", "b", "b", "7", "x-1", "A", "", "%61", "a%2Fb", "..", ".", "%2e%2e",
+    "b;v=1", "%20", "%25",
+];
+const HOSTS: &[&str] = &[
+    "one.test",
+    "ONE.test:8080",
+    "two.test.",
+    "x.shop.test",
+    "secure.test",
+    "other",
+    "a..test",
+    "a,b",
+];
+const METHODS: &[&str] = &[
+    "GET", "GET", "GET", "HEAD", "POST", "OPTIONS", "OPTIONS", "PURGE",
+];
+
+fn pick(rng: &mut Rng, all: &[&'static str]) -> &'static str {
+    all[rng.usize(..all.len())]
+}
+
+/// A route that tells the upstream its name. It may conflict with others.
+fn route(rng: &mut Rng, name: &str) -> Value {
+    let (namespace, path) = (
+        pick(rng, &["default", "default", "shop"]),
+        pick(rng, PATTERNS),
+    );
+    let tells =
+        json!({"name": "request-transform", "config": {"add": {"headers": {"x-route": name}}}});
+    let cors = json!({"name": "cors", "config": {"allow_origins": ["https://app.test"]}});
+    let mut route = json!({
+        "namespace": namespace, "name": name, "paths": [path], "service": pick(rng, &["root", "base"]), "plugins": [tells],
+    });
+    let rewritten = if path.contains("id") {
+        "/to/{id}"
+    } else {
+        "/to{request.path}"
+    };
+    for (one_in, field, value) in [
+        (4, "hosts", json!([pick(rng, &["one.test", "*.test"])])),
+        (
+            2,
+            "methods",
+            json!([pick(rng, &["GET", "GET", "POST", "HEAD"])]),
+        ),
+        (
+            5,
+            "headers",
+            json!({pick(rng, &["x-v", "x-forwarded-for"]): pick(rng, &["2", "/^2/"])}),
+        ),
+        (6, "query", json!({"q": "a b"})),
+        (5, "priority", json!(rng.i32(-1..=1))),
+        (
+            3,
+            "trailing_slash",
+            json!(pick(rng, &["redirect", "ignore"])),
+        ),
+        (3, "strip_path", json!(true)),
+        (6, "upstream_path", json!(rewritten)),
+        (4, "preserve_host", json!(true)),
+        (3, "plugins", json!([tells, cors])),
+    ] {
+        if rng.u8(..one_in) == 0 {
+            route[field] = value;
+        }
+    }
+    route
+}
+
+async fn gateway(rng: &mut Rng, upstream: &TestUpstream) -> TestGateway {
+    let services = ["default", "shop"].map(|namespace| {
+        let base = format!("{}{}", upstream.url(), pick(rng, &["/base", "/base/"]));
+        [
+            json!({"namespace": namespace, "name": "root", "urls": [upstream.url()]}),
+            json!({"namespace": namespace, "name": "base", "urls": [base], "disable_query_params": rng.bool()}),
+        ]
+    });
+    let cors = json!({"name": "cors", "config": {"allow_origins": ["https://app.test"]}});
+    let bundle = json!({
+        "namespaces": [{"name": "default"}, {"name": "shop", "plugins": [cors]}],
+        "domains": [
+            {"namespace": "shop", "name": "shop", "patterns": ["*.shop.test", "two.test"]},
+            {"name": "secure", "patterns": ["secure.test"], "redirect_https": true},
+        ],
+        "services": services.concat(),
+    });
+    let trusted = pick(rng, &["127.0.0.1/32", "10.0.0.0/8"]);
+    let gateway = TestGateway::configured(
+        bundle,
+        json!({"proxy": {"trusted_proxies": [trusted], "via": "edge"}}),
+    );
+    for at in 0..ROUTES {
+        let routes = json!({"routes": [route(rng, &format!("r{at}"))]});
+        let reply = gateway.admin("POST", "/api/v1/apply", Some(routes)).await;
+        assert!([200, 409, 422].contains(&reply.status), "{}", reply.text());
+    }
+    gateway
+}
+
+fn request(rng: &mut Rng) -> Value {
+    let segments: Vec<_> = (0..rng.usize(1..=3)).map(|_| pick(rng, SEGMENTS)).collect();
+    let url = format!(
+        "/{}{}",
+        segments.join("/"),
+        pick(rng, &["", "", "/", "?q=a+b", "?q=1&q=a%20b", "?"])
+    );
+    let method = pick(rng, METHODS);
+    let mut headers = Map::new();
+    headers.insert("host".into(), pick(rng, HOSTS).into());
+    for (one_in, name, value) in [
+        (3, "x-v", pick(rng, &["2", "20", "3"])),
+        (3, "x-forwarded-for", "203.0.113.7"),
+        (3, "x-forwarded-proto", "https"),
+        (8, "x-forwarded-prefix", "/outer"),
+        (12, "connection", "x-v"),
+        (25, "via", "1.1 edge"),
+        (1, "origin", "https://app.test"),
+        (
+            2,
+            "access-control-request-method",
+            pick(rng, &["GET", "POST"]),
+        ),
+        (3, "access-control-request-headers", "x-v"),
+    ] {
+        if rng.u8(..one_in) == 0 {
+            headers.insert(name.into(), value.into());
+        }
+    }
+    json!({"method": method, "url": url, "headers": headers})
+}
+
+async fn send(gateway: &TestGateway, request: &Value) -> Reply {
+    let [method, url] = ["method", "url"].map(|field| request[field].as_str().unwrap());
+    let mut head = format!("{method} {url} HTTP/1.1\r\n");
+    for (name, value) in request["headers"].as_object().unwrap() {
+        head += &format!("{name}: {}\r\n", value.as_str().unwrap());
+    }
+    let mut conn = Conn::open(gateway.addr()).await;
+    conn.send(head + "\r\n").await;
+    conn.read_response_to(method).await
+}
+
+#[tokio::test]
+async fn explanations_agree_with_real_requests() {
+    let seeds = std::env::var("EXPLAIN_SEEDS").map_or(SEEDS, |n| n.parse().unwrap());
+    let mut seen = BTreeSet::new();
+    for seed in 0..seeds {
+        let (mut rng, upstream) = (Rng::with_seed(seed), TestUpstream::echo());
+        let gateway = gateway(&mut rng, &upstream).await;
+        let mut forwarded = 0;
+        for _ in 0..REQUESTS {
+            let request = request(&mut rng);
+            let report = explain(&gateway, request.clone()).await;
+            let reply = send(&gateway, &request).await;
+            let case = format!(
+                "seed {seed}: {request}\n{report:#}\n{}",
+                String::from_utf8_lossy(&reply.raw)
+            );
+            let outcome = report["outcome"].as_str().unwrap();
+            seen.insert(outcome.to_owned());
+            forwarded += usize::from(outcome == "proxy");
+            let requests = upstream.requests();
+            assert_eq!(requests.len(), forwarded, "{case}");
+            let response = &report["response"];
+            assert_eq!(
+                u64::from(reply.status),
+                response["status"].as_u64().unwrap_or(200),
+                "{case}"
+            );
+            for (name, value) in response["headers"].as_object().into_iter().flatten() {
+                assert_eq!(reply.header(name), value.as_str(), "{case}");
+            }
+            if response["code"].is_string() && request["method"] != "HEAD" {
+                assert_eq!(reply.json()["code"], response["code"], "{case}");
+            }
+            if let Some(sent) = requests.last().filter(|_| outcome == "proxy") {
+                let endpoint = &report["service"]["endpoints"][0];
+                assert_eq!(
+                    format!("{}{}", upstream.url(), sent.uri),
+                    endpoint["upstream_url"],
+                    "{case}"
+                );
+                assert_eq!(sent.header("host"), endpoint["host"].as_str(), "{case}");
+                assert_eq!(
+                    sent.header("x-route"),
+                    report["route"]["name"].as_str(),
+                    "{case}"
+                );
+                assert_eq!(
+                    sent.header("x-real-ip"),
+                    report["request"]["client_ip"].as_str(),
+                    "{case}"
+                );
+            }
+        }
+    }
+    let all = [
+        "method_not_allowed",
+        "no_route",
+        "preflight",
+        "proxy",
+        "redirect",
+        "rejected",
+    ];
+    assert_eq!(Vec::from_iter(seen), all);
+}

@@ -1,0 +1,127 @@
+//! `dgate explain`.
+
+use dgate_tests::client::ask;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::process::{Done, Place};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+fn run(gateway: &TestGateway, args: &[&str]) -> Done {
+    let admin = gateway.admin_addr().to_string();
+    Place::new().run(&[&["explain", "--admin", &admin], args].concat())
+}
+
+fn output(gateway: &TestGateway, args: &[&str]) -> String {
+    let done = run(gateway, args);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    done.stdout
+}
+
+#[tokio::test]
+async fn it_prints_a_tree_or_the_response_of_the_api() {
+    let gateway = TestGateway::start(super::with_routes(json!([
+        {"name": "user", "paths": ["/users/{id}"], "methods": ["PUT"], "headers": {"x-v": "2"}, "plugins": [{"name": "key-auth"}]},
+        {"name": "all", "paths": ["/**"], "methods": ["GET"]},
+    ])));
+    let args = [
+        "put",
+        "a.test/users/%1B7",
+        "-H",
+        "X-V: 2",
+        "-H",
+        "x-v: 1",
+        "--client-ip",
+        "203.0.113.7",
+    ];
+    let expected = r"PUT http://a.test/users/%1B7
+├─ client 203.0.113.7
+├─ namespace default, because no domain matches
+├─ route user: PUT /users/{id}
+│  └─ id = \u{1b}7
+├─ other routes
+│  └─ all (/**): it takes only GET
+├─ plugins
+│  └─ key-auth (route): request_modifier
+├─ body limit 64GiB
+└─ service svc: round_robin
+   ├─ endpoint http://127.0.0.1:9
+   │  └─ gets http://127.0.0.1:9/users/%1B7
+   ├─ timeouts connect 5s, request 1m, attempt none, idle 1m
+   └─ retries 2: after connect_failure, reset, timeout, 502, 503, 504
+
+route `user` sends the request to service `svc`
+note: plugin `key-auth` can reject the request: the explanation checks no credentials
+";
+    assert_eq!(output(&gateway, &args), expected);
+    let printed: Value = output(&gateway, &["/x", "-o", "json"]).parse().unwrap();
+    assert_eq!(printed, super::explain_get(&gateway, "/x").await);
+    assert!(output(&gateway, &["POST", "/x"]).ends_with("\n405: this path takes GET, HEAD\n"));
+    for (args, code, message) in [
+        (&[][..], 2, "URL"),
+        (&["POST"], 2, "expected [METHOD] URL"),
+        (&["/", "-H", "hunter2"], 2, "expected NAME: VALUE"),
+        (&["/", "--client-ip", "x"], 2, "--client-ip"),
+        (&["/", "--send"], 2, "address of the gateway"),
+        (&["/", "--token"], 2, "cannot be used with"),
+        (&["ftp://a.test/"], 2, "the scheme must be"),
+        (&["--token", "--ttl", "2h"], 2, "1h"),
+    ] {
+        let done = run(&gateway, args);
+        assert_eq!((done.code, &*done.stdout), (Some(code), ""), "{done:?}");
+        assert!(
+            done.stderr.contains(message) && !done.stderr.contains("hunter2"),
+            "{done:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn it_sends_a_request_with_a_token_or_prints_one() {
+    let upstream = TestUpstream::echo();
+    let gateway = TestGateway::start(proxy_to(upstream.url()));
+    let url = format!("{}/a/../b?c=1", gateway.url());
+    let args = ["--send", "PURGE", &url, "-H", "host: a.test", "-o", "json"];
+    let report: Value = output(&gateway, &args).parse().unwrap();
+    let sent = upstream.requests().remove(0);
+    assert_eq!(
+        (sent.method.as_str(), sent.header("x-forwarded-host")),
+        ("PURGE", Some("a.test"))
+    );
+    assert_eq!(
+        report["service"]["endpoints"][0]["upstream_url"],
+        format!("{}{}", upstream.url(), sent.uri)
+    );
+    assert_eq!(
+        report["sent"]["request_id"].as_str(),
+        sent.header("x-request-id")
+    );
+    let timings = &report["sent"]["timings"];
+    assert_eq!(
+        [&timings[0]["name"], &timings[1]["name"]],
+        ["attempt", "total"]
+    );
+    assert_eq!(
+        timings[0]["description"],
+        format!("1 {} 200", upstream.url())
+    );
+    assert!(timings[1]["duration_ms"].is_number());
+    let text = output(&gateway, &["--send", "POST", &url]);
+    assert!(
+        text.contains("\nSent: status 200") && text.contains(" ms  total"),
+        "{text}"
+    );
+    let text = output(&gateway, &["--send", &upstream.url()]);
+    assert!(text.contains("no timings of the gateway"), "{text}");
+
+    let header = output(&gateway, &["--token", "--ttl", "1m"]);
+    let request = format!(
+        "GET / HTTP/1.1\r\nHost: a.test\r\n{}\r\n\r\n",
+        header.trim_end()
+    );
+    assert!(
+        ask(gateway.addr(), request)
+            .await
+            .header("server-timing")
+            .is_some()
+    );
+}

@@ -1,0 +1,138 @@
+//! The version of a request during a rollout.
+
+use super::{explain, explain_get, pairs};
+use dgate_tests::gateway::{TestGateway, call};
+use serde_json::{Value, json};
+
+/// A route at `/NAME` with a fixed response.
+fn route(name: &str, body: &str) -> Value {
+    let mock = json!({"name": "mock", "config": {"body": body}});
+    json!({"name": name, "paths": [format!("/{name}")], "plugins": [mock]})
+}
+
+/// A gateway whose rollout changes `/changed`, adds `/new`, and leaves `/same` as it is.
+async fn rolling_out(namespace: Value, mut settings: Value) -> TestGateway {
+    let routes = [route("changed", "live"), route("same", "live")];
+    let bundle = json!({"namespaces": [namespace], "routes": routes});
+    let gateway = TestGateway::configured(
+        bundle,
+        json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}}),
+    );
+    settings["changes"] =
+        json!({"routes": [route("changed", "candidate"), route("new", "candidate")]});
+    settings["interval"] = "1h".into();
+    let reply = gateway
+        .admin("POST", "/api/v1/rollout", Some(settings))
+        .await;
+    assert_eq!(reply.status, 201, "{}", reply.text());
+    gateway
+}
+
+fn plain() -> Value {
+    json!({"name": "default"})
+}
+
+#[tokio::test]
+async fn each_client_gets_the_explained_version_and_only_real_requests_count() {
+    let gateway = rolling_out(plain(), json!({"steps": ["50%"]})).await;
+    let figures =
+        async || gateway.admin("GET", "/api/v1/rollout/1", None).await.json()["figures"].clone();
+    let before = figures().await;
+    let mut versions = Vec::new();
+    for client in (0..30).map(|n| format!("203.0.113.{n}")) {
+        let report = explain(&gateway, json!({"url": "/changed", "client_ip": client})).await;
+        assert_eq!(report["rollout"]["certain"], true);
+        let version = report["rollout"]["version"].as_str().unwrap().to_owned();
+        let report = explain(&gateway, json!({"url": "/new", "client_ip": client})).await;
+        if version == "live" {
+            assert_eq!(report["response"]["status"], 404);
+            assert_eq!(
+                pairs(&report["other_routes"], "name", "reason"),
+                ["new rollout"]
+            );
+        } else {
+            assert_eq!(pairs(&report["plugins"], "name", "origin"), ["mock route"]);
+        }
+        versions.push((client, version));
+    }
+    assert_eq!(figures().await, before);
+    for (client, version) in &versions {
+        let reply = call(
+            gateway.addr(),
+            "GET",
+            "/changed",
+            &[("x-forwarded-for", client)],
+            None,
+        )
+        .await;
+        assert_eq!(reply.text(), *version, "{client}");
+    }
+    assert_ne!(figures().await, before);
+    assert!(
+        versions
+            .iter()
+            .any(|(_, version)| *version != versions[0].1)
+    );
+    let rollout = &explain_get(&gateway, "/same").await["rollout"];
+    assert_eq!(
+        rollout["detail"],
+        "both versions treat this request in the same way"
+    );
+}
+
+#[tokio::test]
+async fn chance_previews_and_shadows_are_named() {
+    for (steps, certain, why) in [
+        (json!(["50%"]), false, "chance decides: 50%"),
+        (json!(["0%"]), true, "a share of 0%"),
+        (json!(["shadow", "50%"]), true, "only copies"),
+    ] {
+        let preview = json!({"header": "x-preview", "value": "hunter2"});
+        let gateway = rolling_out(
+            plain(),
+            json!({"steps": steps, "sticky": "none", "preview": preview}),
+        )
+        .await;
+        for _ in 0..8 {
+            let report = explain_get(&gateway, "/changed").await;
+            let rollout = &report["rollout"];
+            assert_eq!(
+                (&rollout["version"], &rollout["certain"]),
+                (&json!("live"), &json!(certain))
+            );
+            assert!(
+                rollout["detail"].as_str().unwrap().contains(why),
+                "{rollout}"
+            );
+            assert!(!report.to_string().contains("hunter2"), "{report}");
+        }
+        let report = explain(
+            &gateway,
+            json!({"url": "/new", "headers": {"x-preview": "hunter2"}}),
+        )
+        .await;
+        assert_eq!(report["route"]["name"], "new");
+        assert_eq!(
+            report["rollout"]["detail"],
+            "the request has the preview header"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_version_that_depends_on_the_consumer_is_not_certain() {
+    let namespace = json!({"name": "default", "plugins": [{"name": "key-auth"}]});
+    let gateway = rolling_out(namespace, json!({"steps": ["50%"], "sticky": "consumer"})).await;
+    let report = explain_get(&gateway, "/changed").await;
+    assert_eq!(report["rollout"]["certain"], false);
+    assert!(
+        report["rollout"]["detail"]
+            .as_str()
+            .unwrap()
+            .contains("consumer decides")
+    );
+    assert_eq!(
+        pairs(&report["plugins"], "name", "origin"),
+        ["key-auth namespace", "mock route"]
+    );
+}

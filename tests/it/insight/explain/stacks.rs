@@ -1,0 +1,209 @@
+//! What follows the router: plugins, modules, the service, and the request that an endpoint gets.
+
+use super::{explain, explain_get, has_note, pairs, with_routes};
+use dgate::{DGate, Exchange, Pipeline};
+use dgate_tests::client::get;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::ClosedPort;
+use serde_json::{Value, json};
+
+fn cors() -> Value {
+    json!({"name": "cors", "config": {"allow_origins": ["https://app.test"]}})
+}
+
+#[tokio::test]
+async fn plugins_and_modules_are_in_the_order_of_the_stack_without_their_settings() {
+    let header = json!({"add": {"headers": {"x-token": "${secret:token}", "x-plain": "hunter2"}}});
+    let mut bundle = with_routes(json!([{
+        "name": "all", "paths": ["/**"], "modules": ["pick", {"name": "tag", "env": {"A": "hunter2"}}],
+        "plugins": [{"name": "request-transform", "config": header}, cors()],
+    }]));
+    bundle["secrets"] = json!([{"name": "token", "data": "hunter2"}]);
+    bundle["namespaces"][0]["plugins"] = json!([{"name": "key-auth"}, cors()]);
+    bundle["services"][0]["plugins"] = json!([{"name": "compress"}]);
+    bundle["modules"] = json!([
+        {"name": "pick", "source": "export function fetchUpstream() {}"},
+        {"name": "tag", "source": "export function responseModifier() {}"},
+    ]);
+    let gateway = TestGateway::configured(
+        bundle,
+        json!({"proxy": {"plugins": [{"name": "request-id"}]}}),
+    );
+    let report = explain_get(&gateway, "/").await;
+    let expected = [
+        "cors route",
+        "request-id global",
+        "key-auth namespace",
+        "compress service",
+        "request-transform route",
+    ];
+    assert_eq!(pairs(&report["plugins"], "name", "origin"), expected);
+    assert_eq!(
+        report["modules"],
+        json!([
+            {"name": "pick", "origin": "route", "hooks": ["fetch_upstream"]},
+            {"name": "tag", "origin": "route", "hooks": ["response_modifier"]},
+        ])
+    );
+    has_note(&report, "plugin `cors` (namespace) does not run");
+    has_note(&report, "plugin `key-auth` can reject the request");
+    has_note(&report, "plugin `request-transform` can change the request");
+    has_note(&report, "module `pick` can choose another upstream");
+    assert!(!report.to_string().contains("hunter2"), "{report}");
+}
+
+#[tokio::test]
+async fn handlers_and_the_paths_of_plugins_are_named() {
+    let oidc =
+        json!({"issuer": "http://127.0.0.1:9", "client_id": "shop", "client_secret": "hunter2"});
+    let gateway = TestGateway::start(with_routes(json!([
+        {"name": "mocked", "paths": ["/mocked"], "plugins": [{"name": "mock", "config": {"body": "x"}}]},
+        {"name": "cached", "paths": ["/cached"], "plugins": [{"name": "cache"}]},
+        {"name": "shop", "paths": ["/shop/**"], "plugins": [{"name": "oidc", "config": oidc}]},
+    ])));
+    for (url, outcome, summary) in [
+        (
+            "/mocked",
+            "handler",
+            "plugin `mock` of route `mocked` responds",
+        ),
+        (
+            "/cached",
+            "proxy",
+            "route `cached` sends the request to service `svc`",
+        ),
+        ("/oidc/callback", "handler", "plugin `oidc` serves the path"),
+    ] {
+        let report = explain_get(&gateway, url).await;
+        assert_eq!(report["outcome"], outcome, "{report:#}");
+        assert!(
+            report["summary"].as_str().unwrap().starts_with(summary),
+            "{report:#}"
+        );
+        assert!(!report.to_string().contains("hunter2"), "{report}");
+    }
+}
+
+#[tokio::test]
+async fn routes_of_a_program_are_explained() {
+    let hello = Pipeline::handler(|_: Exchange| async { "hello" });
+    let gateway = TestGateway::serving(DGate::builder().route("/hello/{name}", hello));
+    let report = explain_get(&gateway, "/hello/ann").await;
+    assert_eq!(
+        report["summary"],
+        "route `/hello/{name}` of the program responds"
+    );
+    assert_eq!(report["route"]["params"], json!({"name": "ann"}));
+}
+
+#[tokio::test]
+async fn a_preflight_needs_cors_on_the_route_of_the_later_request() {
+    let gateway = TestGateway::start(with_routes(json!([
+        {"name": "open", "paths": ["/open"], "methods": ["PUT"], "plugins": [{"name": "key-auth"}, cors()]},
+        {"name": "closed", "paths": ["/closed"], "methods": ["PUT"]},
+    ])));
+    let headers = json!({"origin": "https://app.test", "access-control-request-method": "PUT"});
+    let preflight = |url: &str| json!({"method": "OPTIONS", "url": url, "headers": headers});
+    let report = explain(&gateway, preflight("/open")).await;
+    assert_eq!(
+        [&report["outcome"], &report["route"]["name"]],
+        ["preflight", "open"]
+    );
+    assert_eq!(pairs(&report["plugins"], "name", "origin"), ["cors route"]);
+    let report = explain(&gateway, preflight("/closed")).await;
+    assert_eq!(report["response"]["status"], 405);
+    has_note(&report, "no plugin `cors` applies");
+}
+
+#[tokio::test]
+async fn each_endpoint_has_the_url_that_it_would_get() {
+    let mut bundle = with_routes(json!([
+        {"name": "people", "paths": ["/people/**"], "strip_path": true},
+        {"name": "user", "paths": ["/u/{id}"], "upstream_path": "/users/{id}", "preserve_host": true},
+    ]));
+    let weighted = json!({"url": "http://127.0.0.1:9/v2/", "weight": 3});
+    bundle["services"][0]["urls"] =
+        json!(["http://127.0.0.1:9/v1", weighted, "unix:/nowhere/app.sock"]);
+    let gateway = TestGateway::start(bundle);
+    let report = explain_get(&gateway, "http://a.test/people?page=2").await;
+    let expected = [
+        "http://127.0.0.1:9/v1?page=2 127.0.0.1:9",
+        "http://127.0.0.1:9/v2/?page=2 127.0.0.1:9",
+        "unix:/nowhere/app.sock:/?page=2 localhost",
+    ];
+    assert_eq!(
+        pairs(&report["service"]["endpoints"], "upstream_url", "host"),
+        expected
+    );
+    assert_eq!(report["service"]["endpoints"][1]["weight"], 3);
+    let report = explain_get(&gateway, "http://a.test/u/a%2Fb").await;
+    let sent = pairs(&report["service"]["endpoints"], "upstream_url", "host");
+    assert_eq!(sent[0], "http://127.0.0.1:9/v1/users/a%2Fb a.test");
+}
+
+#[tokio::test]
+async fn limits_are_those_that_apply_to_the_request() {
+    let mut bundle = with_routes(json!([
+        {"name": "plain", "paths": ["/plain"]},
+        {"name": "own", "paths": ["/own"], "max_body": "1KiB", "timeouts": {"connect": "1s", "idle": "none"}},
+    ]));
+    bundle["services"][0]["timeouts"] = json!({"request": "7s", "attempt": "3s"});
+    bundle["services"][0]["retry"] =
+        json!({"attempts": 4, "per_try_timeout": "2s", "on": ["connect_failure", 503]});
+    let gateway =
+        TestGateway::configured(bundle, json!({"proxy": {"limits": {"max_body": "2MiB"}}}));
+    let report = explain_get(&gateway, "/plain").await;
+    assert_eq!(report["max_body"], "2MiB");
+    let service = &report["service"];
+    assert_eq!(
+        service["timeouts"],
+        json!({"connect": "5s", "request": "7s", "attempt": "2s", "idle": "1m"})
+    );
+    assert_eq!(
+        service["retries"],
+        json!({"attempts": 4, "detail": "after connect_failure, 503"})
+    );
+    let post = |length: &str| json!({"method": "POST", "url": "/own", "headers": {"content-length": length}});
+    let report = explain(&gateway, post("1024")).await;
+    assert_eq!(report["max_body"], "1KiB");
+    let service = &report["service"];
+    assert_eq!(
+        service["timeouts"],
+        json!({"connect": "1s", "request": "7s", "attempt": "2s", "idle": "none"})
+    );
+    assert!(
+        service["retries"]["detail"]
+            .as_str()
+            .unwrap()
+            .contains("POST is not in")
+    );
+    assert_eq!(
+        explain(&gateway, post("1025")).await["response"]["status"],
+        413
+    );
+    let long = format!("/plain?{}", "a".repeat(40_000));
+    assert_eq!(
+        explain_get(&gateway, &long).await["response"]["status"],
+        414
+    );
+}
+
+#[tokio::test]
+async fn endpoints_have_their_current_state() {
+    let closed = ClosedPort::new();
+    let mut bundle = proxy_to(format!("http://{}", closed.addr()));
+    // The states of all gateways in this process have one table, so the service needs a name of its own.
+    bundle["services"][0]["name"] = "explained".into();
+    bundle["routes"][0]["service"] = "explained".into();
+    bundle["services"][0]["circuit_breaker"] =
+        json!({"consecutive_failures": 1, "open_for": "1h", "max_open_for": "1h"});
+    let gateway = TestGateway::start(bundle);
+    let report = explain_get(&gateway, "/").await;
+    assert_eq!(report["service"]["endpoints"][0]["breaker"], "closed");
+    assert!(get(gateway.addr(), "/").await.status >= 502);
+    let report = explain_get(&gateway, "/").await;
+    let states = pairs(&report["service"]["endpoints"], "health", "breaker");
+    assert_eq!(states, ["unreachable open"]);
+    has_note(&report, "is open now, so the request gets 503");
+    assert_eq!(get(gateway.addr(), "/").await.status, 503);
+}
