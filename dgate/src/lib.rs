@@ -21,6 +21,7 @@
 //! | [`server`] | listeners and connections |
 //! | `gateway` | the service [`DGate`] |
 //! | [`admin`] | the Admin API |
+//! | `telemetry` | the export by OTLP |
 //! | `start` | the [`Builder`], reloads and signals |
 //! | `cli` | the command line |
 
@@ -62,6 +63,8 @@ mod gateway;
 #[cfg(feature = "plugins")]
 mod plugins;
 mod start;
+#[cfg(feature = "telemetry")]
+mod telemetry;
 
 #[cfg(feature = "admin")]
 pub use admin::Admin;

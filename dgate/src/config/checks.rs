@@ -17,6 +17,9 @@ impl Config {
         if let Some(cluster) = &self.cluster {
             cluster.check(self, node, &mut errors);
         }
+        if let Some(telemetry) = &self.telemetry {
+            telemetry.otlp.check(node, &mut errors);
+        }
         self.check_tls(node, &mut errors);
         self.check_limits(node, &mut errors);
         self.check_listeners(node, &mut errors);

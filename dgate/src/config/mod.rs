@@ -41,6 +41,7 @@ mod overrides;
 mod preview;
 mod proxy;
 mod redact;
+mod telemetry;
 #[cfg(feature = "admin")]
 mod write_yaml;
 
@@ -77,6 +78,7 @@ pub use log::{LogConfig, LogFormat, LogLevel};
 #[cfg(feature = "cli")]
 pub(crate) use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyTlsConfig};
+pub(crate) use telemetry::{Compression, OtlpConfig, OtlpProtocol, Signal, TelemetryConfig};
 #[cfg(feature = "admin")]
 pub use write_yaml::to_yaml;
 
@@ -97,6 +99,9 @@ pub struct Config {
     /// Metrics.
     #[serde(default)]
     pub metrics: MetricsConfig,
+    /// The export of traces, metrics and logs by OpenTelemetry. Without it, `OTEL_*` variables have no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) telemetry: Option<TelemetryConfig>,
     /// When the gateway reads this file again.
     #[serde(default)]
     pub reload: Reload,
@@ -130,6 +135,7 @@ impl Default for Config {
             node: NodeConfig::default(),
             log: LogConfig::default(),
             metrics: MetricsConfig::default(),
+            telemetry: None,
             reload: Reload::default(),
             storage: None,
             cluster: None,

@@ -9,10 +9,11 @@ use serde_json::Value as Json;
 
 /// The top-level fields that variables may override. Other variables with the prefix may belong to other programs, or
 /// have another purpose, such as `DGATE_CONFIG` and `DGATE_ADMIN_KEY`.
-pub(super) const SECTIONS: [&str; 9] = [
+pub(super) const SECTIONS: [&str; 10] = [
     "node",
     "log",
     "metrics",
+    "telemetry",
     "reload",
     "storage",
     "proxy",

@@ -361,6 +361,11 @@ impl Builder {
             let detail = "only `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
             return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
         }
+        if config.telemetry.is_some() && !(self.joins_cluster && cfg!(feature = "telemetry")) {
+            tracing::warn!(
+                "`telemetry` has no effect: only `run()` and `cli()` export it, in a build with feature `telemetry`"
+            );
+        }
         // Connection pools have one part per worker, so the number must be known first.
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         #[cfg(feature = "plugins")]

@@ -35,6 +35,8 @@ mod shutdown;
 pub(crate) mod signals;
 #[cfg(feature = "cli")]
 mod site;
+#[cfg(feature = "telemetry")]
+mod telemetry;
 #[cfg(feature = "cli")]
 mod watch;
 

@@ -8,6 +8,8 @@ use super::cluster::Pending;
 use super::notify;
 use super::reload::reload;
 use super::reload_socket::Outcome;
+#[cfg(feature = "telemetry")]
+use super::telemetry::{self, Telemetry};
 use super::watch::Watch;
 use crate::admin::{Running, Status};
 use crate::config::{Config, Loaded, Reload};
@@ -30,6 +32,8 @@ pub(super) struct Reloader<'a> {
     pub(super) admin: Option<&'a Running>,
     pub(super) status: &'a Status,
     pub(super) automatic: Automatic,
+    #[cfg(feature = "telemetry")]
+    pub(super) telemetry: &'a mut Telemetry,
     #[cfg(feature = "cluster")]
     pub(super) pending: Pending,
     /// With `reload: watch`.
@@ -96,7 +100,9 @@ impl Reloader<'_> {
         let admin = self.admin.filter(|_| new.admin.tls == old.admin.tls);
         let renew = admin.map(Running::read_certificate).transpose();
         let renew = renew.map_err(refused)?;
-        let (waiting, of_acme) = {
+        #[cfg(feature = "telemetry")]
+        let of_telemetry = telemetry::read(&loaded).map_err(refused)?;
+        let (mut waiting, of_acme) = {
             #[cfg(feature = "cluster")]
             let mut pending = self.pending.lock();
             let file = ConfigFile::Read(Box::new(loaded.clone()));
@@ -111,6 +117,8 @@ impl Reloader<'_> {
         if let Some(renew) = renew {
             renew();
         }
+        #[cfg(feature = "telemetry")]
+        waiting.extend(self.telemetry.configure(of_telemetry));
         self.drain_delay = new.proxy.drain_delay.map(Into::into);
         if self.watch.is_some() != (new.reload == Reload::Watch) {
             self.watch = watch_of(&loaded, began);

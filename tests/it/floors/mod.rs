@@ -61,7 +61,7 @@ const GATEWAY: &[&[&str]] = &[
     &["control"],
     &["acme", "cluster", "server", "plugins"],
     &["gateway"],
-    &["admin"],
+    &["admin", "telemetry"],
     &["start"],
     &["cli"],
     &["main"],

@@ -1,1 +1,75 @@
-//! Tests of telemetry.
+//! Mistakes in the settings of telemetry. `tests/node/telemetry.test.js` tests the export against a collector.
+
+use dgate_tests::process::Place;
+use dgate_tests::upstream::ClosedPort;
+use serde_json::{Value, json};
+
+fn place(otlp: &Value) -> Place {
+    let config = json!({
+        "version": 1,
+        "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0", "workers": 1},
+        "admin": {"listen": "127.0.0.1:0"},
+        "telemetry": {"otlp": otlp},
+    });
+    Place::new().file("dgate.yaml", &config.to_string())
+}
+
+#[test]
+fn check_names_the_wrong_field_and_shows_no_secret() {
+    for (otlp, expected) in [
+        (json!({"endpoint": "collector:4317"}), "expected a URL"),
+        (json!({"endpoint": "http://a:hunter2@b"}), "`authorization`"),
+        (json!({"endpoint": "http://b:0?key=hunter2"}), "the port"),
+        (json!({"protocol": "http"}), "http/protobuf"),
+        (json!({"sample": "101%"}), "at most 100%"),
+        (json!({"signals": ["trace"]}), "traces"),
+        (json!({"interval": "0s"}), "greater than 0"),
+        (json!({"headers": "key=hunter2"}), "expected a map"),
+        (json!({"headers": {"key": ["hunter2"]}}), "a string"),
+        (json!({"headers": {"key": "hunter2\nb: c"}}), "line breaks"),
+        (json!({"headers": {"key=hunter2": "a"}}), "header name"),
+        (json!({"cert_file": "a.pem"}), "needs a `key_file`"),
+        (json!({"ca_cert_file": "missing.pem"}), "missing.pem"),
+        (json!({"ca_cert_file": "dgate.yaml"}), "invalid TLS"),
+    ] {
+        let done = place(&otlp).run(&["check", "dgate.yaml"]);
+        let text = done.stdout + &done.stderr;
+        assert_ne!(done.code, Some(0), "{otlp}: {text}");
+        assert!(text.contains(expected), "{otlp}: {text}");
+        assert!(text.contains("dgate.yaml:1:"), "{otlp}: {text}");
+        assert!(!text.contains("hunter2"), "{otlp}: {text}");
+    }
+}
+
+#[test]
+fn a_variable_that_would_lose_all_data_stops_the_start() {
+    let closed = ClosedPort::new();
+    let endpoint = format!("http://{}", closed.addr());
+    for (name, value) in [
+        ("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", "hunter2"),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "authorization: hunter2"),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "key=hunter2%0Ab"),
+        ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "hunter2"),
+    ] {
+        let place = place(&json!({})).variable("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
+        let done = place.variable(name, value).run(&["serve"]);
+        assert_ne!(done.code, Some(0), "{done:?}");
+        assert!(done.stderr.contains(name), "{done:?}");
+        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+    }
+}
+
+#[test]
+fn an_absent_collector_is_reported_unless_the_export_is_disabled() {
+    let closed = ClosedPort::new();
+    let otlp = json!({"endpoint": format!("http://{}/?key=hunter2", closed.addr())});
+    let process = place(&otlp).serve(&[]);
+    let line = process.wait_for_line("cannot export telemetry");
+    assert!(line.contains(&closed.addr().to_string()), "{line}");
+    assert!(!process.output().contains("hunter2"));
+
+    let disabled = place(&otlp).variable("OTEL_SDK_DISABLED", "TRUE");
+    let output = disabled.serve(&[]).output();
+    assert!(!output.contains("telemetry"), "{output}");
+}

@@ -255,7 +255,8 @@ impl LogRing {
         self.0.lock().collect = Some(Arc::new(collect));
     }
 
-    fn collect(&self) {
+    /// Adds the lines that are still on their way.
+    pub(crate) fn collect(&self) {
         let collect = self.0.lock().collect.clone();
         if let Some(collect) = collect {
             collect();

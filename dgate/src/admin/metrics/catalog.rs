@@ -87,6 +87,8 @@ catalog! {
     dgate_storage_size_bytes gauge Scrape "Size of the database files.";
     dgate_storage_sync_duration_seconds histogram Process "Time to make writes durable.";
     dgate_storage_writable gauge Scrape "1, or 0 if the disk is full or read-only, or the storage has failed.";
+    dgate_telemetry_dropped_total counter Resource "Spans, data points and log records that were not exported.";
+    dgate_telemetry_exported_total counter Resource "Spans, data points and log records that a collector has accepted.";
     dgate_upstream_attempts_total counter Resource "Retries.";
     dgate_upstream_duration_seconds histogram Resource "Time of an attempt until the response head or the failure.";
     dgate_upstream_inflight_requests gauge Scrape "Requests in flight.";

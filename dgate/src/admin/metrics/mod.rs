@@ -2,14 +2,20 @@
 
 mod catalog;
 mod process;
+#[cfg(feature = "telemetry")]
+mod reading;
 mod recorder;
 mod rollouts;
 mod text;
 
-use super::Shared;
+#[cfg(feature = "telemetry")]
+pub(crate) use reading::{Reading, Sample, Source as MetricSource};
+
 use super::blocking::off_the_runtime;
 use super::call::{Answer, Call};
 use super::problem::Refusal;
+use super::{LogRing, Status};
+use crate::gateway::DGate;
 use crate::resource::State;
 use crate::store::{DiskStatus, StoreError};
 use axum::response::IntoResponse;
@@ -38,11 +44,18 @@ struct Installed {
     scraping: Mutex<(Weak<State>, String)>,
 }
 
+static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
+
 impl Metrics {
+    /// The result of [`Self::install`], if it was called.
+    #[cfg(feature = "telemetry")]
+    pub(crate) fn installed() -> Option<Self> {
+        INSTALLED.get().cloned().map(Self)
+    }
+
     /// Installs the recorder once per process. If the program has already installed another one, that one gets the
     /// metrics, and `/metrics` only contains a note.
     pub fn install() -> Self {
-        static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
         let installed = INSTALLED.get_or_init(|| {
             let recorder = Arc::new(Recorder::default());
             metrics::set_global_recorder(recorder.clone()).ok()?;
@@ -81,7 +94,7 @@ pub(super) async fn render(Call { shared, head, .. }: Call) -> Answer {
     let body = off_the_runtime(move || {
         let text = {
             let mut hashed = installed.scraping.lock();
-            publish(&shared, &mut hashed);
+            publish(&shared.gateway, &shared.status, &shared.logs, &mut hashed);
             text::write(&installed.recorder, format)
         };
         if !gzip {
@@ -114,19 +127,19 @@ fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
 }
 
 /// Sets all values that requests do not set.
-fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
-    let control = shared.gateway.control();
+fn publish(gateway: &DGate, status: &Status, logs: &LogRing, hashed: &mut (Weak<State>, String)) {
+    let control = gateway.control();
     dgate_core::metrics::publish();
     crate::server::publish_metrics();
     process::publish();
     #[cfg(feature = "js")]
     crate::js::publish_metrics();
     #[cfg(feature = "cluster")]
-    if let Some(cluster) = shared.gateway.cluster() {
+    if let Some(cluster) = gateway.cluster() {
         cluster.publish();
     }
     #[cfg(feature = "tls")]
-    super::certificates::publish(&shared.gateway, &shared.status);
+    super::certificates::publish(gateway, status);
     #[cfg(feature = "cli")]
     for result in ["issued", "failed"] {
         counter!("dgate_certificate_orders_total", "result" => result).increment(0);
@@ -134,7 +147,7 @@ fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
     if let Some(disk) = control.ledger().storage().0.disk() {
         publish_storage(&disk);
     }
-    if let Some(lines) = shared.logs.unwritten() {
+    if let Some(lines) = logs.unwritten() {
         counter!("dgate_log_lines_dropped_total").absolute(lines);
     }
     let state = control.state();
@@ -145,7 +158,7 @@ fn publish(shared: &Shared, hashed: &mut (Weak<State>, String)) {
     let revision = state.revision().to_string();
     gauge!("dgate_config_info", "revision" => revision, "state_hash" => hashed.1.clone()).set(1);
     gauge!("dgate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
-    let has_reloaded = shared.status.reload.lock().is_none();
+    let has_reloaded = status.reload.lock().is_none();
     gauge!("dgate_config_last_reload_successful").set(u8::from(has_reloaded));
 }
 

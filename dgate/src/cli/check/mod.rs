@@ -103,6 +103,14 @@ fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), Star
         }
         default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
         crate::acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
+        // The `OTEL_*` variables here may not be those of the gateway.
+        #[cfg(feature = "telemetry")]
+        crate::telemetry::Settings::read(
+            &loaded.config,
+            &loaded.base_dir,
+            Some(file),
+            &config::Environment::default(),
+        )?;
         // Compiles everything like `serve`, but without listeners, storage and cluster.
         (loaded.config.storage, loaded.config.cluster) = (None, None);
         program.loaded(loaded).build_now()?

@@ -49,10 +49,11 @@ const BUNDLE_KEYS: [&str; 9] = [
 ];
 
 /// The top-level keys of a configuration file.
-const CONFIG_KEYS: [&str; 8] = [
+const CONFIG_KEYS: [&str; 9] = [
     "version",
     "node",
     "log",
+    "telemetry",
     "storage",
     "proxy",
     "admin",

@@ -7,6 +7,8 @@ mod combined;
 mod ecs;
 mod escape;
 mod event;
+#[cfg(feature = "telemetry")]
+mod export;
 mod filter;
 mod format;
 mod line;
@@ -58,6 +60,8 @@ pub(crate) fn init(config: &LogConfig) -> Result<(Guard, LogRing), StartError> {
         .with_ansi(false)
         .with_writer(queue.clone())
         .event_format(Events(style));
+    #[cfg(feature = "telemetry")]
+    let layer = layer.and_then(export::ExportLayer);
     let own = queue.clone();
     ring.count_unwritten(move || own.dropped());
     let own = queue.clone();

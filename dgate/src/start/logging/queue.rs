@@ -132,6 +132,11 @@ impl Queue {
                 }
             }
         });
+        #[cfg(feature = "telemetry")]
+        crate::telemetry::logs::access(entries.iter().filter_map(|(_, entry)| match entry {
+            Entry::Access(time, record) => Some((*time, &**record)),
+            _ => None,
+        }));
         self.ring
             .extend(entries.drain(..).filter_map(|(_, entry)| match entry {
                 Entry::Access(time, record) => Some(LogLine::of_access(time, record)),

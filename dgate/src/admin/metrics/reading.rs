@@ -1,0 +1,73 @@
+//! The values of all series at one time, for the export by OTLP.
+
+use super::recorder::Value;
+use super::{Metrics, catalog, publish};
+use crate::admin::{LogRing, Status};
+use crate::gateway::DGate;
+use dgate_core::metrics::BUCKETS;
+use metrics::Key;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What the metrics describe.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) gateway: DGate,
+    pub(crate) status: Arc<Status>,
+    pub(crate) logs: LogRing,
+}
+
+/// A metric with its series.
+pub(crate) struct Reading {
+    pub(crate) help: String,
+    /// Whether it is a metric of the gateway, and not one of a program or its plugins.
+    pub(crate) is_own: bool,
+    pub(crate) series: Vec<(Key, Sample)>,
+}
+
+/// The value of a series.
+pub(crate) enum Sample {
+    Counter(u64),
+    /// A counter with fractions, such as one of seconds.
+    Total(f64),
+    Gauge(f64),
+    /// The number of values in each bucket, and their sum.
+    Histogram(Box<[u64; BUCKETS.len() + 1]>, f64),
+}
+
+impl Source {
+    /// All metrics by name. This takes a while with thousands of routes.
+    pub(crate) fn read(&self) -> BTreeMap<String, Reading> {
+        let mut all = BTreeMap::new();
+        let Some(Metrics(Some(installed))) = Metrics::installed() else {
+            return all;
+        };
+        let mut hashed = installed.scraping.lock();
+        publish(&self.gateway, &self.status, &self.logs, &mut hashed);
+        for (key, value) in installed.recorder.scrape() {
+            let known = catalog::find(key.name());
+            let is_total = known.is_some_and(|metric| metric.kind == "counter");
+            let sample = match value {
+                Value::Counter(count) => Sample::Counter(count.load(Relaxed)),
+                Value::Gauge(bits) if is_total => Sample::Total(f64::from_bits(bits.load(Relaxed))),
+                Value::Gauge(bits) => Sample::Gauge(f64::from_bits(bits.load(Relaxed))),
+                Value::Histogram(buckets) => {
+                    let (counts, sum) = buckets.read();
+                    Sample::Histogram(Box::new(counts), sum)
+                }
+            };
+            let reading = all.entry(key.name().to_owned()).or_insert_with(|| {
+                let described = installed.recorder.help(key.name());
+                let help = known.map(|metric| metric.help).or(described.as_deref());
+                Reading {
+                    help: help.unwrap_or_default().to_owned(),
+                    is_own: known.is_some(),
+                    series: Vec::new(),
+                }
+            });
+            reading.series.push((key, sample));
+        }
+        all
+    }
+}

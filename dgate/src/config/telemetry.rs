@@ -1,0 +1,160 @@
+//! The section `telemetry`. A field that is absent takes its value from the `OTEL_*` variables, when the export starts.
+
+use super::{Duration, SecretText};
+use crate::input::{Diagnostic, Node, join};
+use crate::resource::rollout::Percent;
+use dgate_core::Target;
+use http::{HeaderName, HeaderValue, Uri};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The export of traces, metrics and logs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct TelemetryConfig {
+    /// The collector. `OTEL_*` variables set the fields that are absent.
+    pub(crate) otlp: OtlpConfig,
+    /// Attributes that describe this gateway, such as `service.name`.
+    pub(crate) resource: BTreeMap<String, String>,
+}
+
+/// The export by OTLP.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct OtlpConfig {
+    /// URL of the collector, without `/v1/traces`. Default `http://localhost:4318`, or port 4317 with `grpc`.
+    pub(crate) endpoint: Option<String>,
+    /// Protocol of the collector. Default `http/protobuf`.
+    pub(crate) protocol: Option<OtlpProtocol>,
+    /// Headers of each export, such as `authorization`. Their values are never shown.
+    #[schemars(extend("writeOnly" = true))]
+    pub(crate) headers: BTreeMap<String, SecretText>,
+    /// Share of the requests without `traceparent` that are traced. Default 1%.
+    pub(crate) sample: Option<Percent>,
+    /// What is exported. Default: `traces`, `metrics` and `logs`.
+    pub(crate) signals: Option<Vec<Signal>>,
+    /// Time between two exports of metrics. Default 60s.
+    pub(crate) interval: Option<Duration>,
+    /// Timeout for one attempt to export. Default 10s.
+    pub(crate) timeout: Option<Duration>,
+    /// Compression of exports. Default `none`.
+    pub(crate) compression: Option<Compression>,
+    /// File with the trusted authorities in PEM, relative to the configuration file. By default, those of the system.
+    pub(crate) ca_cert_file: Option<PathBuf>,
+    /// File with a client certificate and its chain in PEM.
+    pub(crate) cert_file: Option<PathBuf>,
+    /// File with the private key of `cert_file`.
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+/// A protocol of OTLP.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) enum OtlpProtocol {
+    /// Protocol Buffers in POST requests.
+    #[default]
+    #[serde(rename = "http/protobuf")]
+    Http,
+    /// gRPC.
+    #[serde(rename = "grpc")]
+    Grpc,
+}
+
+/// A kind of telemetry.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Signal {
+    /// The spans of sampled requests.
+    Traces,
+    /// The metrics of `/metrics`.
+    Metrics,
+    /// The records of the log.
+    Logs,
+}
+
+/// The compression of exports.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub(crate) enum Compression {
+    /// No compression.
+    None,
+    /// gzip.
+    Gzip,
+}
+
+impl Signal {
+    /// The name in paths, variables and labels.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Traces => "traces",
+            Self::Metrics => "metrics",
+            Self::Logs => "logs",
+        }
+    }
+}
+
+impl OtlpConfig {
+    /// Splits the URL of a collector into its server and the whole. Errors do not quote it, because it may have a key.
+    pub(crate) fn url(text: &str) -> Result<(Target, Uri), &'static str> {
+        const FORM: &str = "expected a URL such as `http://collector:4318`";
+        let uri: Uri = text.trim().parse().map_err(|_| FORM)?;
+        let (Some(scheme @ ("http" | "https")), Some(authority)) =
+            (uri.scheme_str(), uri.authority())
+        else {
+            return Err(FORM);
+        };
+        if authority.as_str().contains('@') {
+            return Err("credentials in the URL are not supported: set the header `authorization`");
+        }
+        match Target::endpoint(&format!("{scheme}://{authority}")) {
+            Ok(target) => Ok((target, uri)),
+            Err(error) => Err(error.reason()),
+        }
+    }
+
+    /// Parses a header. Errors quote neither part, because a mistake can move the secret into the name.
+    pub(crate) fn header(
+        name: &str,
+        value: &str,
+    ) -> Result<(HeaderName, HeaderValue), &'static str> {
+        let name = HeaderName::try_from(name).map_err(|_| "invalid header name")?;
+        // A secret from a file often ends with a line break.
+        let mut value = HeaderValue::try_from(value.trim())
+            .map_err(|_| "a header value must not contain line breaks or control characters")?;
+        value.set_sensitive(true);
+        Ok((name, value))
+    }
+
+    pub(super) fn check(&self, node: &Node, errors: &mut Vec<Diagnostic>) {
+        let mut wrong = |field: &str, detail: &str| {
+            errors.push(node.diagnose(&format!("/telemetry/otlp/{field}"), detail));
+        };
+        if let Some(Err(detail)) = self.endpoint.as_deref().map(Self::url) {
+            wrong("endpoint", detail);
+        }
+        for (name, value) in &self.headers {
+            match Self::header(name, value.reveal()) {
+                Ok(_) => {}
+                Err(detail) if Self::header(name, "").is_err() => wrong("headers", detail),
+                Err(detail) => wrong(&join("headers", name), detail),
+            }
+        }
+        if self.sample > Some(Percent::ALL) {
+            wrong("sample", "`sample` must be at most 100%");
+        }
+        for (field, time) in [("interval", self.interval), ("timeout", self.timeout)] {
+            if time.is_some_and(|time| time.is_zero()) {
+                wrong(field, &format!("`{field}` must be greater than 0"));
+            }
+        }
+        match (&self.cert_file, &self.key_file) {
+            (Some(_), None) => wrong("cert_file", "`cert_file` needs a `key_file`"),
+            (None, Some(_)) => wrong("key_file", "`key_file` needs a `cert_file`"),
+            _ => {}
+        }
+    }
+}

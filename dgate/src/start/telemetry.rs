@@ -1,0 +1,89 @@
+//! Starts, changes and ends the export of telemetry in a running gateway.
+
+use crate::admin::{LogRing, MetricSource, Metrics, Status};
+use crate::config::{Environment, Loaded};
+use crate::gateway::{DGate, StartError};
+use crate::telemetry::{Exporter, Settings};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// How long the last telemetry may delay the end of the process.
+const FLUSH: Duration = Duration::from_secs(2);
+
+/// The export of a process, which a reload can turn on and off.
+pub(super) struct Telemetry {
+    source: MetricSource,
+    exporter: Option<Exporter>,
+    /// Exporters that a reload has turned off, and that still send what waits.
+    ending: JoinSet<()>,
+}
+
+/// Reads the section `telemetry` with its files and variables.
+pub(super) fn read(loaded: &Loaded) -> Result<Option<Settings>, StartError> {
+    let (source, env) = (loaded.source.as_deref(), Environment::of_process());
+    Ok(Settings::read(
+        &loaded.config,
+        &loaded.base_dir,
+        source,
+        &env,
+    )?)
+}
+
+impl Telemetry {
+    /// Call it before the first request, because routes take the handles of their metrics then.
+    pub(super) fn start(
+        settings: Option<Settings>,
+        gateway: &DGate,
+        status: &Arc<Status>,
+        logs: &LogRing,
+    ) -> Self {
+        if settings.is_some() {
+            Metrics::install();
+        }
+        let mut telemetry = Self {
+            source: MetricSource {
+                gateway: gateway.clone(),
+                status: status.clone(),
+                logs: logs.clone(),
+            },
+            exporter: None,
+            ending: JoinSet::new(),
+        };
+        telemetry.configure(settings);
+        telemetry
+    }
+
+    /// Uses these settings from now on. Returns the setting that needs a restart, if there is one.
+    pub(super) fn configure(&mut self, settings: Option<Settings>) -> Option<&'static str> {
+        while self.ending.try_join_next().is_some() {}
+        let Some(settings) = settings else {
+            if let Some(exporter) = self.exporter.take() {
+                self.ending.spawn(exporter.end(FLUSH));
+            }
+            return None;
+        };
+        let lacks_metrics = settings.has_metrics() && Metrics::installed().is_none();
+        match &self.exporter {
+            Some(exporter) => exporter.configure(settings),
+            None => self.exporter = Some(Exporter::start(settings, self.source.clone())),
+        }
+        if lacks_metrics {
+            tracing::warn!(
+                "no metrics are recorded, because the gateway has started without telemetry, admin.listen and \
+                 admin.status_listen: restart to export them"
+            );
+        }
+        lacks_metrics.then_some("telemetry")
+    }
+
+    /// Sends what waits. `deadline` is the time by which the process should have ended.
+    pub(super) async fn end(mut self, deadline: Option<Instant>) {
+        if let Some(exporter) = self.exporter.take() {
+            // The log needs some of the time too.
+            let left = deadline.map(|end| end.saturating_duration_since(Instant::now()) / 2);
+            exporter.end(left.unwrap_or(FLUSH).min(FLUSH)).await;
+        }
+        self.ending.join_all().await;
+    }
+}

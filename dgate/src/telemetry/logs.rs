@@ -1,0 +1,252 @@
+//! Turns the records of the log into those of OTLP. The log belongs to the process, so its queue is in a static.
+//!
+//! Attributes are written without their `KeyValue`: that would take two allocations for each field of each request.
+
+use super::message::{BATCH, Batch, ITEMS, append, begin_field, field_size, nanos};
+use super::queue::{Item, Queue};
+use arc_swap::ArcSwapOption;
+use dgate_core::layer::trace::access::{AccessRecord, Text, Value};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, SeverityNumber};
+use prost::Message;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tracing::{Level, Metadata};
+
+/// Maximum length of a text in bytes. With the 32 fields of a large record, it limits the size of that.
+const LONGEST: usize = 16 << 10;
+/// The numbers of fields: in `LogRecord`, in `KeyValue` and in `AnyValue`.
+const BODY: u8 = 5;
+const ATTRIBUTES: u8 = 6;
+const KEY: u8 = 1;
+const VALUE: u8 = 2;
+const STRING: u8 = 1;
+
+static QUEUE: ArcSwapOption<Queue<Batch>> = ArcSwapOption::const_empty();
+
+tokio::task_local! {
+    /// Set in the tasks that export.
+    pub(super) static EXPORTING: ();
+}
+
+/// The value of a field.
+#[derive(Clone, Copy)]
+pub(crate) enum Field<'a> {
+    Text(&'a str),
+    Int(i64),
+    Double(f64),
+    Bool(bool),
+}
+
+/// Starts or ends the export to this queue. That of another gateway in the process continues.
+pub(super) fn connect(queue: &Arc<Queue<Batch>>, is_on: bool) {
+    match is_on {
+        true => QUEUE.store(Some(queue.clone())),
+        false => drop(QUEUE.compare_and_swap(&Some(queue.clone()), None)),
+    }
+}
+
+/// Whether an event is exported. Those that an export can cause are not, because each would cause the next export.
+pub(crate) fn wants(event: &Metadata<'_>) -> bool {
+    // HTTP/2, TLS and DNS have tasks of their own.
+    let is_detail = *event.level() > Level::INFO && !event.target().starts_with("dgate");
+    QUEUE.load().is_some() && !is_detail && EXPORTING.try_with(|_| ()).is_err()
+}
+
+/// Exports an event of `tracing`.
+pub(crate) fn event<'a>(
+    time: SystemTime,
+    event: &Metadata<'_>,
+    fields: impl Iterator<Item = (&'static str, Field<'a>)>,
+) {
+    let queue = QUEUE.load();
+    let Some(queue) = &*queue else { return };
+    let (mut batch, mut record) = (Batch::default(), Record::default());
+    record.begin(time, *event.level());
+    record.attribute("dgate.", "target", Field::Text(event.target()));
+    for (name, value) in fields {
+        record.field(name, value);
+    }
+    record.end(&mut batch);
+    queue.push(batch);
+}
+
+/// Exports access records.
+pub(crate) fn access<'a>(records: impl Iterator<Item = (SystemTime, &'a AccessRecord)>) {
+    let queue = QUEUE.load();
+    let Some(queue) = &*queue else { return };
+    let (mut batch, mut record) = (Batch::default(), Record::default());
+    for (time, access) in records {
+        record.begin(time, Level::INFO);
+        record.access(access);
+        record.end(&mut batch);
+        if batch.bytes.len() >= BATCH / 4 {
+            queue.push(std::mem::take(&mut batch));
+        }
+    }
+    if batch.count > 0 {
+        queue.push(batch);
+    }
+}
+
+impl Item for Batch {
+    fn weight(&self) -> usize {
+        size_of::<Self>() + self.bytes.capacity()
+    }
+
+    fn count(&self) -> u64 {
+        self.count
+    }
+
+    fn add_to(self, batch: &mut Batch) {
+        batch.bytes.extend_from_slice(&self.bytes);
+        batch.count += self.count;
+    }
+}
+
+/// A record that is being written. The next one uses its memory again.
+#[derive(Default)]
+struct Record {
+    head: LogRecord,
+    /// The encoded body and attributes.
+    rest: Vec<u8>,
+}
+
+impl Record {
+    fn begin(&mut self, time: SystemTime, level: Level) {
+        let severity = match level {
+            Level::ERROR => SeverityNumber::Error,
+            Level::WARN => SeverityNumber::Warn,
+            Level::INFO => SeverityNumber::Info,
+            Level::DEBUG => SeverityNumber::Debug,
+            _ => SeverityNumber::Trace,
+        };
+        let head = &mut self.head;
+        head.time_unix_nano = nanos(time);
+        head.observed_time_unix_nano = head.time_unix_nano;
+        head.severity_number = severity.into();
+        level.as_str().clone_into(&mut head.severity_text);
+        head.flags = 0;
+        head.trace_id.clear();
+        head.span_id.clear();
+        self.rest.clear();
+    }
+
+    fn end(&mut self, batch: &mut Batch) {
+        append(&mut self.rest, &self.head);
+        begin_field(&mut batch.bytes, ITEMS, self.rest.len());
+        batch.bytes.extend_from_slice(&self.rest);
+        batch.count += 1;
+    }
+
+    fn access(&mut self, access: &AccessRecord) {
+        // Backends list records by their body, and the message is the same in all.
+        let text = |which| access.text(which).unwrap_or_default();
+        let mut status = itoa::Buffer::new();
+        let status = status.format(access.status());
+        let summary = [&*text(Text::Method), &text(Text::Path), status].join(" ");
+        self.field("message", Field::Text(summary.trim_start()));
+        self.attribute("dgate.", "target", Field::Text("dgate::access"));
+        access.fields(&mut |name: &'static str, value: Value<'_>| match value {
+            Value::Text(text) => match str::from_utf8(text) {
+                Ok(text) => self.of_request(name, Field::Text(text)),
+                Err(_) => self.of_request(name, Field::Text(&String::from_utf8_lossy(text))),
+            },
+            Value::Number(number) => self.of_request(name, Field::Int(number.cast_signed())),
+            Value::Thousandths(number) => self.field(name, Field::Double(number as f64 / 1e3)),
+            Value::Address(ip) => self.field(name, Field::Text(&ip.to_string())),
+        });
+    }
+
+    /// Adds a field of an access record. In other records, these names can have other meanings.
+    fn of_request(&mut self, name: &str, value: Field<'_>) {
+        let (key, value) = match (name, value) {
+            ("method", _) => ("http.request.method", value),
+            ("path", _) => ("url.path", value),
+            ("status", _) => ("http.response.status_code", value),
+            ("bytes", _) => ("http.response.body.size", value),
+            ("request_bytes", _) => ("http.request.body.size", value),
+            ("user_agent", _) => ("user_agent.original", value),
+            ("protocol", Field::Text(text)) => {
+                let version = match text {
+                    "HTTP/2.0" => "2",
+                    _ => text.strip_prefix("HTTP/").unwrap_or(text),
+                };
+                ("network.protocol.version", Field::Text(version))
+            }
+            ("host", Field::Text(text)) => {
+                let parts = text.rsplit_once(':');
+                let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+                if let Some((_, port)) = parts {
+                    self.attribute("", "server.port", Field::Int(port.into()));
+                }
+                let host = parts.map_or(text, |(host, _)| host);
+                ("server.address", Field::Text(host.trim_matches(['[', ']'])))
+            }
+            _ => return self.field(name, value),
+        };
+        self.attribute("", key, value);
+    }
+
+    fn field(&mut self, name: &str, value: Field<'_>) {
+        match (name, value) {
+            ("message", _) => any(&mut self.rest, BODY, value),
+            ("trace_id", Field::Text(hex)) => set_id(&mut self.head.trace_id, hex, 16),
+            ("span_id", Field::Text(hex)) => {
+                set_id(&mut self.head.span_id, hex, 8);
+                // Only sampled requests have a span.
+                self.head.flags = 1;
+            }
+            ("client", _) => self.attribute("", "client.address", value),
+            ("error.kind", _) => self.attribute("", "error.type", value),
+            _ => self.attribute("dgate.", name, value),
+        }
+    }
+
+    fn attribute(&mut self, prefix: &str, name: &str, value: Field<'_>) {
+        let (out, key) = (&mut self.rest, prefix.len() + name.len());
+        begin_field(out, ATTRIBUTES, field_size(key) + field_size(value.size()));
+        begin_field(out, KEY, key);
+        out.extend_from_slice(prefix.as_bytes());
+        out.extend_from_slice(name.as_bytes());
+        any(out, VALUE, value);
+    }
+}
+
+impl<'a> Field<'a> {
+    /// The text up to its limit, or else the message for the value.
+    fn form(self) -> Result<&'a str, AnyValue> {
+        let value = match self {
+            Self::Text(text) => return Ok(&text[..text.floor_char_boundary(LONGEST)]),
+            Self::Int(number) => any_value::Value::IntValue(number),
+            Self::Double(number) => any_value::Value::DoubleValue(number),
+            Self::Bool(flag) => any_value::Value::BoolValue(flag),
+        };
+        Err(AnyValue { value: Some(value) })
+    }
+
+    /// The size of its `AnyValue`.
+    fn size(self) -> usize {
+        (self.form()).map_or_else(|other| other.encoded_len(), |text| field_size(text.len()))
+    }
+}
+
+/// Writes a field of the type `AnyValue`.
+fn any(out: &mut Vec<u8>, number: u8, value: Field<'_>) {
+    begin_field(out, number, value.size());
+    match value.form() {
+        Ok(text) => {
+            begin_field(out, STRING, text.len());
+            out.extend_from_slice(text.as_bytes());
+        }
+        Err(other) => append(out, &other),
+    }
+}
+
+/// Sets an id of `size` bytes, or none. A collector rejects the whole request for an id of another size.
+fn set_id(id: &mut Vec<u8>, hex: &str, size: usize) {
+    id.resize(size, 0);
+    if hex.len() != size * 2 || (data_encoding::HEXLOWER.decode_mut(hex.as_bytes(), id)).is_err() {
+        id.clear();
+    }
+}

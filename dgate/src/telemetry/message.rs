@@ -1,0 +1,104 @@
+//! The parts of an export request that all signals share.
+//!
+//! Items are encoded as soon as they leave their queue. Protocol Buffers append repeated fields, so a request is its
+//! head followed by the items, and its size is known before it is made.
+
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The size from which a batch takes no more items. No item is much larger, so requests stay far below the 4 MiB that
+/// collectors accept.
+pub(super) const BATCH: usize = 512 << 10;
+
+/// The numbers of the fields that nest the messages: request, resource, scope, item.
+const RESOURCES: u8 = 1;
+const SCOPES: u8 = 2;
+pub(super) const ITEMS: u8 = 2;
+
+/// Encoded spans, metrics or log records, as the repeated field of their scope.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) bytes: Vec<u8>,
+    /// The number of spans, data points or log records.
+    pub(super) count: u64,
+}
+
+impl Batch {
+    /// Adds the items of a `ScopeSpans` or `ScopeMetrics` that has no other fields.
+    pub(super) fn add(&mut self, scope: &impl Message, count: usize) {
+        append(&mut self.bytes, scope);
+        self.count += count as u64;
+    }
+
+    /// The export request with these items. It has the same fields for all signals.
+    pub(super) fn request(&self, resource: &BTreeMap<String, String>) -> Vec<u8> {
+        let attributes = resource.iter().map(|(key, value)| text(key, value));
+        let of_resource = ResourceSpans {
+            resource: Some(Resource {
+                attributes: attributes.collect(),
+                ..Resource::default()
+            }),
+            ..ResourceSpans::default()
+        };
+        let of_scope = ScopeSpans {
+            scope: Some(InstrumentationScope {
+                name: "dgate".to_owned(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                ..InstrumentationScope::default()
+            }),
+            ..ScopeSpans::default()
+        };
+        let inner = of_scope.encoded_len() + self.bytes.len();
+        let outer = of_resource.encoded_len() + field_size(inner);
+        let mut out = Vec::with_capacity(field_size(outer));
+        begin_field(&mut out, RESOURCES, outer);
+        append(&mut out, &of_resource);
+        begin_field(&mut out, SCOPES, inner);
+        append(&mut out, &of_scope);
+        out.extend_from_slice(&self.bytes);
+        out
+    }
+}
+
+pub(super) fn append(out: &mut Vec<u8>, message: &impl Message) {
+    // A vector has room for any message.
+    let _ = message.encode(out);
+}
+
+/// Writes the start of a text or a nested message with `length` bytes. `number` is below 16.
+#[inline]
+pub(super) fn begin_field(out: &mut Vec<u8>, number: u8, length: usize) {
+    out.push(number << 3 | 2);
+    match u8::try_from(length) {
+        Ok(short @ ..0x80) => out.push(short),
+        _ => _ = prost::encode_length_delimiter(length, out),
+    }
+}
+
+/// The size of such a field with its start.
+#[inline]
+pub(super) fn field_size(length: usize) -> usize {
+    1 + prost::length_delimiter_len(length) + length
+}
+
+pub(super) fn attribute(key: impl Into<String>, value: Value) -> KeyValue {
+    KeyValue {
+        key: key.into(),
+        value: Some(AnyValue { value: Some(value) }),
+        ..KeyValue::default()
+    }
+}
+
+pub(super) fn text(key: impl Into<String>, value: &str) -> KeyValue {
+    attribute(key, Value::StringValue(value.to_owned()))
+}
+
+pub(super) fn nanos(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}

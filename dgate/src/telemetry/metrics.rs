@@ -1,0 +1,203 @@
+//! Turns the series of the recorder into cumulative metrics of OTLP.
+
+use super::message::{BATCH, Batch, nanos};
+use super::names;
+use crate::admin::{MetricSource, Reading, Sample};
+use crate::resource::State;
+use dgate_core::metrics::BUCKETS;
+use opentelemetry_proto::tonic::metrics::v1::exemplar;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value;
+use opentelemetry_proto::tonic::metrics::v1::{
+    AggregationTemporality, Exemplar, Gauge, Histogram, HistogramDataPoint, Metric,
+    NumberDataPoint, ScopeMetrics, Sum,
+};
+use prost::Message;
+use std::collections::HashMap;
+use std::mem::{discriminant, take};
+use std::time::SystemTime;
+
+/// Reads the metrics, and remembers since when each series counts.
+pub(super) struct Reader {
+    source: MetricSource,
+    /// The time of the last reading. Series that it did not have began later.
+    last: u64,
+    /// The start and the last value of each series, by the hash of its key.
+    known: HashMap<u64, (u64, f64)>,
+}
+
+/// One reading on its way into batches.
+struct Writer<'a> {
+    state: &'a State,
+    now: u64,
+    known: HashMap<u64, (u64, f64)>,
+    exemplars: HashMap<u64, Vec<Exemplar>>,
+    full: Vec<Batch>,
+    batch: Batch,
+}
+
+/// The points of one metric. One of the lists is empty.
+#[derive(Default)]
+struct Points {
+    numbers: Vec<NumberDataPoint>,
+    histograms: Vec<HistogramDataPoint>,
+    size: usize,
+}
+
+impl Reader {
+    pub(super) fn new(source: MetricSource) -> Self {
+        Self {
+            source,
+            last: nanos(dgate_core::metrics::since()),
+            known: HashMap::new(),
+        }
+    }
+
+    /// The current values of all series. This blocks.
+    pub(super) fn read(&mut self) -> Vec<Batch> {
+        let state = self.source.gateway.control().state();
+        let mut writer = Writer {
+            state: &state,
+            // The clock may have been set back.
+            now: nanos(SystemTime::now()).max(self.last + 1),
+            known: HashMap::with_capacity(self.known.len()),
+            exemplars: self.exemplars(),
+            full: Vec::new(),
+            batch: Batch::default(),
+        };
+        for (name, reading) in self.source.read() {
+            writer.metric(&name, &reading, self);
+        }
+        (self.last, self.known) = (writer.now, writer.known);
+        let mut batches = writer.full;
+        batches.extend(Some(writer.batch).filter(|batch| batch.count > 0));
+        batches
+    }
+
+    /// The traces since the last reading, by the hash of the key of their histogram.
+    fn exemplars(&self) -> HashMap<u64, Vec<Exemplar>> {
+        let new = |one: &dgate_core::metrics::Exemplar| {
+            Some(Exemplar {
+                time_unix_nano: Some(nanos(one.time)).filter(|time| *time > self.last)?,
+                trace_id: data_encoding::HEXLOWER.decode(&one.trace_id).ok()?,
+                value: Some(exemplar::Value::AsDouble(one.seconds)),
+                ..Exemplar::default()
+            })
+        };
+        let all = dgate_core::metrics::exemplars().into_iter();
+        all.map(|(labels, exemplars)| {
+            let key = metrics::Key::from_parts(names::SERVER, labels);
+            (key.get_hash(), exemplars.iter().filter_map(new).collect())
+        })
+        .collect()
+    }
+
+    /// The start of a series. One whose value has fallen belongs to a resource that was deleted and added again.
+    fn start(&self, hash: u64, total: f64) -> u64 {
+        match self.known.get(&hash) {
+            Some((start, before)) if total >= *before => *start,
+            _ => self.last,
+        }
+    }
+}
+
+impl Writer<'_> {
+    fn metric(&mut self, name: &str, reading: &Reading, earlier: &Reader) {
+        let Some((_, first)) = reading.series.first() else {
+            return;
+        };
+        let mut points = Points::default();
+        for (key, sample) in &reading.series {
+            // A program can give one name to series of several types.
+            if discriminant(sample) != discriminant(first) {
+                continue;
+            }
+            let attributes = names::attributes(key, reading.is_own, self.state);
+            let mut start = |total: f64| {
+                let start = earlier.start(key.get_hash(), total);
+                self.known.insert(key.get_hash(), (start, total));
+                start
+            };
+            let (start, value) = match sample {
+                Sample::Counter(count) => (start(*count as f64), Value::AsInt(count.cast_signed())),
+                Sample::Total(total) => (start(*total), Value::AsDouble(*total)),
+                Sample::Gauge(value) => (0, Value::AsDouble(*value)),
+                Sample::Histogram(counts, sum) => {
+                    let count: u64 = counts.iter().sum();
+                    let point = HistogramDataPoint {
+                        attributes,
+                        start_time_unix_nano: start(count as f64),
+                        time_unix_nano: self.now,
+                        count,
+                        sum: Some(*sum),
+                        bucket_counts: counts.to_vec(),
+                        explicit_bounds: BUCKETS.to_vec(),
+                        exemplars: self.exemplars.remove(&key.get_hash()).unwrap_or_default(),
+                        ..HistogramDataPoint::default()
+                    };
+                    points.size += point.encoded_len();
+                    points.histograms.push(point);
+                    self.end_if_full(name, reading, first, &mut points);
+                    continue;
+                }
+            };
+            let point = NumberDataPoint {
+                attributes,
+                start_time_unix_nano: start,
+                time_unix_nano: self.now,
+                value: Some(value),
+                ..NumberDataPoint::default()
+            };
+            points.size += point.encoded_len();
+            points.numbers.push(point);
+            self.end_if_full(name, reading, first, &mut points);
+        }
+        self.add(name, reading, first, points);
+    }
+
+    /// A metric with many series continues in the next batch.
+    fn end_if_full(&mut self, name: &str, reading: &Reading, kind: &Sample, points: &mut Points) {
+        if self.batch.bytes.len() + points.size >= BATCH {
+            self.add(name, reading, kind, take(points));
+            self.full.push(take(&mut self.batch));
+        }
+    }
+
+    fn add(&mut self, name: &str, reading: &Reading, kind: &Sample, points: Points) {
+        let count = points.numbers.len() + points.histograms.len();
+        if count == 0 {
+            return;
+        }
+        let aggregation_temporality = AggregationTemporality::Cumulative.into();
+        let data = match kind {
+            Sample::Counter(_) | Sample::Total(_) => Data::Sum(Sum {
+                data_points: points.numbers,
+                aggregation_temporality,
+                is_monotonic: true,
+            }),
+            Sample::Gauge(_) => Data::Gauge(Gauge {
+                data_points: points.numbers,
+            }),
+            Sample::Histogram(..) => Data::Histogram(Histogram {
+                data_points: points.histograms,
+                aggregation_temporality,
+            }),
+        };
+        let (name, unit) = match reading.is_own {
+            true => names::of_metric(name),
+            false => (name.to_owned(), ""),
+        };
+        let metric = Metric {
+            name,
+            description: reading.help.clone(),
+            unit: unit.to_owned(),
+            data: Some(data),
+            ..Metric::default()
+        };
+        let scope = ScopeMetrics {
+            metrics: vec![metric],
+            ..ScopeMetrics::default()
+        };
+        self.batch.add(&scope, count);
+    }
+}

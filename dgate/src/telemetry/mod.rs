@@ -1,0 +1,177 @@
+//! The export of traces, metrics and logs by OTLP.
+//!
+//! Spans and log records wait in a queue each, and metrics are read when they are due. One task for each signal encodes
+//! them and sends them with the upstream client. Without the section `telemetry`, none of this exists.
+
+mod account;
+pub(crate) mod logs;
+mod message;
+mod metrics;
+mod names;
+mod queue;
+mod sender;
+mod settings;
+mod traces;
+mod transport;
+mod variables;
+
+pub(crate) use settings::Settings;
+
+use crate::admin::MetricSource;
+use crate::config::Signal;
+use account::{Account, Loss};
+use dgate_core::timeline::Trace;
+use message::Batch;
+use queue::{Item, Queue};
+use sender::{PATIENCE, Plan, Sender};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, timeout};
+
+/// A running export. Dropping it ends its tasks, and loses what waits.
+pub(crate) struct Exporter {
+    source: MetricSource,
+    plan: watch::Sender<Plan>,
+    spans: Arc<Queue<Trace>>,
+    records: Arc<Queue<Batch>>,
+    points: Arc<Account>,
+    tasks: JoinSet<()>,
+}
+
+impl Exporter {
+    /// Starts the tasks on the current runtime.
+    pub(crate) fn start(settings: Settings, source: MetricSource) -> Self {
+        let (plan, updates) = watch::channel(Plan {
+            settings: Arc::new(settings),
+            is_ending: false,
+        });
+        let (spans, records) = (Queue::new(Signal::Traces), Queue::new(Signal::Logs));
+        let points = Arc::new(Account::new(Signal::Metrics));
+        let sender = |account: &Arc<Account>| Sender::new(account.clone(), updates.clone());
+        let reader = metrics::Reader::new(source.clone());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(exporting(send_queue(sender(&spans.account), spans.clone())));
+        let of_logs = send_queue(sender(&records.account), records.clone());
+        tasks.spawn(exporting(of_logs));
+        tasks.spawn(exporting(send_metrics(sender(&points), reader)));
+        let exporter = Self {
+            source,
+            plan,
+            spans,
+            records,
+            points,
+            tasks,
+        };
+        exporter.connect();
+        exporter
+    }
+
+    /// Uses other settings. What waits goes to the new collector.
+    pub(crate) fn configure(&self, settings: Settings) {
+        if *self.plan.borrow().settings != settings {
+            (self.plan).send_modify(|plan| plan.settings = Arc::new(settings));
+            self.connect();
+        }
+    }
+
+    /// Lets the gateway and the log fill the queues of the signals that are on.
+    fn connect(&self) {
+        let settings = self.plan.borrow().settings.clone();
+        let tracer = (settings.export(Signal::Traces))
+            .map(|_| traces::tracer(settings.sampling, self.spans.clone()));
+        self.source.gateway.set_tracer(tracer);
+        logs::connect(&self.records, settings.export(Signal::Logs).is_some());
+        for warning in &settings.warnings {
+            tracing::warn!("{warning}");
+        }
+        for signal in settings::SIGNALS {
+            if let Some(export) = settings.export(signal) {
+                let (signal, endpoint) = (signal.name(), export.collector.url());
+                tracing::info!(signal, endpoint, "telemetry is exported");
+            }
+        }
+    }
+
+    /// Stops recording at once. The future sends what waits, and the last values of the metrics, for at most `limit`.
+    pub(crate) fn end(self, limit: Duration) -> impl Future<Output = ()> {
+        // The last access records are still in the queue of the log.
+        self.source.logs.collect();
+        logs::connect(&self.records, false);
+        self.source.gateway.set_tracer(None);
+        self.plan.send_modify(|plan| plan.is_ending = true);
+        self.flush(limit)
+    }
+
+    async fn flush(mut self, limit: Duration) {
+        let all = async { while self.tasks.join_next().await.is_some() {} };
+        let _ = timeout(limit, all).await;
+        self.tasks.shutdown().await;
+        for account in [&self.spans.account, &self.points, &self.records.account] {
+            if let dropped @ 1.. = account.open() {
+                let signal = account.signal.name();
+                tracing::warn!(signal, dropped, "the export ends with unsent telemetry");
+            }
+        }
+    }
+}
+
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        logs::connect(&self.records, false);
+    }
+}
+
+/// Keeps the log records of a task out of the export.
+async fn exporting(task: impl Future<Output = ()>) {
+    logs::EXPORTING.scope((), task).await;
+}
+
+async fn send_queue<T: Item>(mut sender: Sender, queue: Arc<Queue<T>>) {
+    loop {
+        sender.rest(queue.filled()).await;
+        let is_last = sender.is_ending();
+        while !queue.is_empty() {
+            let own = queue.clone();
+            let Ok(batch) = spawn_blocking(move || own.take()).await else {
+                return;
+            };
+            let is_available =
+                batch.count > 0 && sender.deliver(batch, Instant::now() + PATIENCE).await;
+            if !(is_last && is_available) {
+                break;
+            }
+        }
+        if is_last {
+            return;
+        }
+    }
+}
+
+async fn send_metrics(mut sender: Sender, mut reader: metrics::Reader) {
+    loop {
+        let is_last = sender.is_ending();
+        if let Some(interval) = sender.interval() {
+            let Ok((batches, back)) = spawn_blocking(move || (reader.read(), reader)).await else {
+                return;
+            };
+            reader = back;
+            (sender.account).add(batches.iter().map(|batch| batch.count).sum());
+            // The next reading contains all that this one has counted.
+            let limit = Instant::now() + interval.min(PATIENCE);
+            let mut is_available = true;
+            for batch in batches {
+                if is_available {
+                    is_available = sender.deliver(batch, limit).await;
+                } else if !sender.is_ending() {
+                    sender.account.dropped(batch.count, Loss::Unavailable);
+                }
+            }
+        }
+        if is_last {
+            return;
+        }
+        sender.rest(std::future::pending()).await;
+    }
+}

@@ -1,0 +1,79 @@
+//! The names of metrics and their attributes in OTLP. Those of the semantic conventions come first. The others get a
+//! name that Prometheus translates back to the one in `/metrics`.
+
+use super::message::{attribute, text};
+use crate::resource::{self, Kind, Spec, State};
+use dgate_core::Target;
+use metrics::Key;
+use opentelemetry_proto::tonic::common::v1::KeyValue;
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+
+pub(super) const SERVER: &str = "dgate_request_duration_seconds";
+const CLIENT: &str = "dgate_upstream_duration_seconds";
+/// Maximum length of the value of an attribute in bytes.
+const LONGEST: usize = 1024;
+
+/// The name and the unit of a metric of the gateway.
+pub(super) fn of_metric(name: &str) -> (String, &'static str) {
+    let (standard, unit) = match name {
+        SERVER => ("http.server.request.duration", "s"),
+        CLIENT => ("http.client.request.duration", "s"),
+        "process_cpu_seconds_total" => ("process.cpu.time", "s"),
+        "process_resident_memory_bytes" => ("process.memory.usage", "By"),
+        "process_open_fds" => ("process.unix.file_descriptor.count", "{file_descriptor}"),
+        _ => {
+            let name = name.strip_suffix("_total").unwrap_or(name);
+            let units = [("_seconds", "s"), ("_bytes", "By"), ("_ratio", "1")];
+            let split = |(suffix, unit)| Some((name.strip_suffix(suffix)?, unit));
+            let (name, unit) = units.into_iter().find_map(split).unwrap_or((name, ""));
+            return (name.replacen('_', ".", 1), unit);
+        }
+    };
+    (standard.to_owned(), unit)
+}
+
+/// The attributes of a series. Empty labels are left out, as Prometheus does.
+pub(super) fn attributes(key: &Key, is_own: bool, state: &State) -> Vec<KeyValue> {
+    let mut all: Vec<KeyValue> = Vec::new();
+    for label in key.labels().filter(|label| !label.value().is_empty()) {
+        let name = [if is_own { "dgate." } else { "" }, label.key()].concat();
+        if all.iter().all(|known| known.key != name) {
+            all.push(text(name, cut(label.value())));
+        }
+    }
+    let label = |name: &str| Some(key.labels().find(|label| label.key() == name)?.value());
+    match key.name() {
+        // The candidate of a rollout may have other paths.
+        SERVER if label("rollout").is_none() => {
+            let route = label("namespace").zip(label("route"));
+            all.extend(route.and_then(|(namespace, name)| pattern(state, namespace, name)));
+        }
+        CLIENT => {
+            // The address of a host name follows its URL.
+            let url = label("endpoint").and_then(|endpoint| endpoint.split(' ').next());
+            if let Some(target) = url.and_then(|url| url.parse::<Target>().ok()) {
+                let port = Value::IntValue(target.port().into());
+                all.push(text("server.address", target.host()));
+                all.push(attribute("server.port", port));
+            }
+        }
+        _ => {}
+    }
+    all
+}
+
+/// `http.route` of a route with one path pattern. The requests of several patterns are counted together.
+fn pattern(state: &State, namespace: &str, name: &str) -> Option<KeyValue> {
+    let stored = state.get(&resource::Key::new(Kind::Route, namespace, name))?;
+    let Spec::Route(route) = &stored.spec else {
+        return None;
+    };
+    match &*route.effective_paths() {
+        [path] => Some(text("http.route", cut(path))),
+        _ => None,
+    }
+}
+
+fn cut(value: &str) -> &str {
+    &value[..value.floor_char_boundary(LONGEST)]
+}

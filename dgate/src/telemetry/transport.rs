@@ -1,0 +1,292 @@
+//! One attempt to send a message to a collector, and what its response means according to
+//! [OTLP](https://opentelemetry.io/docs/specs/otlp/).
+
+use crate::config::{Limit, OtlpProtocol};
+use bytes::Bytes;
+use dgate_core::upstream::{Protocol, TimeoutsConfig, TlsConfig, Via};
+use dgate_core::{Body, BoxError, Error, Target, Upstream};
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use http::header::{self, HeaderValue};
+use http::response::Parts;
+use http::{HeaderMap, Method, Request, Uri};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use percent_encoding::percent_decode;
+use prost::Message;
+use std::io::{self, Read, Write};
+use std::time::{Duration, SystemTime};
+
+const USER_AGENT: &str = concat!("dgate/", env!("CARGO_PKG_VERSION"));
+const MAX_RESPONSE: usize = 64 << 10;
+/// How much of a collector's message the log shows.
+const MAX_TEXT: usize = 300;
+/// The flag for compression and the length, before each message of gRPC.
+const GRPC_PREFIX: usize = 5;
+
+/// Where and how one signal is sent.
+#[derive(Clone, PartialEq)]
+pub(super) struct Collector {
+    pub(super) target: Target,
+    pub(super) path: Uri,
+    pub(super) protocol: OtlpProtocol,
+    pub(super) headers: HeaderMap,
+    pub(super) gzip: bool,
+    pub(super) timeout: Duration,
+    pub(super) tls: TlsConfig,
+}
+
+/// The result of an attempt.
+pub(super) enum Outcome {
+    /// The collector has taken all items but `rejected`. It can also send a text without rejecting any.
+    Accepted { rejected: u64, text: String },
+    /// Another attempt would fail too.
+    Refused(String),
+    /// The collector asks for another attempt, perhaps after a certain time.
+    Busy(String, Option<Duration>),
+    /// There was no complete response.
+    Unreachable(String),
+}
+
+impl Collector {
+    /// A client without connections.
+    pub(super) fn client(&self) -> Result<Upstream, BoxError> {
+        let protocol = match (self.protocol, self.target.https()) {
+            (OtlpProtocol::Http, _) => Protocol::Auto,
+            (OtlpProtocol::Grpc, true) => Protocol::Http2,
+            (OtlpProtocol::Grpc, false) => Protocol::H2c,
+        };
+        // `timeout` covers the whole attempt.
+        let mut timeouts = TimeoutsConfig::default();
+        timeouts.request = Some(Limit::None);
+        // The collector may be behind this gateway, which would take its own name for a loop.
+        let name = format!("dgate-telemetry-{:08x}", fastrand::u32(..));
+        Upstream::builder()
+            .protocol(protocol)
+            .tls(self.tls.clone())
+            .timeouts(&timeouts)
+            .via(Via::new(&name).ok_or("invalid name for Via")?)
+            .hide_dgate_headers(true)
+            .preserve_host(true)
+            .rewrite_location(false)
+            .build()
+    }
+
+    /// The URL for the log. It has no query, because that may contain a key.
+    pub(super) fn url(&self) -> String {
+        match self.protocol {
+            OtlpProtocol::Http => self.target.origin() + self.path.path(),
+            OtlpProtocol::Grpc => self.target.origin(),
+        }
+    }
+
+    /// The body of a request with this message.
+    pub(super) fn body(&self, mut message: Vec<u8>) -> io::Result<Bytes> {
+        if self.gzip {
+            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            encoder.write_all(&message)?;
+            message = encoder.finish()?;
+        }
+        if self.protocol == OtlpProtocol::Grpc {
+            let length = u32::try_from(message.len()).map_err(io::Error::other)?;
+            message = [&[u8::from(self.gzip)][..], &length.to_be_bytes(), &message].concat();
+        }
+        Ok(message.into())
+    }
+
+    /// Sends a [`Self::body`].
+    pub(super) async fn send(&self, client: &Upstream, body: Bytes) -> Outcome {
+        match tokio::time::timeout(self.timeout, self.exchange(client, body)).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(error)) => {
+                let error = Error::classify(error);
+                Outcome::Unreachable(error.cause_text().unwrap_or_else(|| error.to_string()))
+            }
+            Err(_) => Outcome::Unreachable(format!("no response within {:?}", self.timeout)),
+        }
+    }
+
+    async fn exchange(&self, client: &Upstream, body: Bytes) -> Result<Outcome, BoxError> {
+        let mut request = Request::new(Body::from(body));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.path.clone();
+        *request.headers_mut() = self.request_headers();
+        let response = client.send_to(self.target.clone(), request).await?;
+        let (mut head, body) = response.into_parts();
+        let body = match Limited::new(body, MAX_RESPONSE).collect().await {
+            Ok(body) => {
+                head.headers
+                    .extend(body.trailers().cloned().unwrap_or_default());
+                body.to_bytes()
+            }
+            // The head still tells what has happened.
+            Err(error) if error.is::<LengthLimitError>() => Bytes::new(),
+            Err(error) => return Err(error),
+        };
+        Ok(match self.protocol {
+            OtlpProtocol::Grpc if head.status.is_success() => self.read_grpc(&head.headers, &body),
+            _ => self.read_http(&head, &body),
+        })
+    }
+
+    fn request_headers(&self) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        headers.remove(header::CONTENT_LENGTH);
+        headers.remove(header::CONTENT_ENCODING);
+        (headers.entry(header::USER_AGENT)).or_insert(HeaderValue::from_static(USER_AGENT));
+        let mut set = |name: &'static str, value: &'static str| {
+            headers.insert(name, HeaderValue::from_static(value));
+        };
+        let encoding = match self.protocol {
+            OtlpProtocol::Http => {
+                set("content-type", "application/x-protobuf");
+                set("accept-encoding", "identity");
+                "content-encoding"
+            }
+            OtlpProtocol::Grpc => {
+                set("content-type", "application/grpc");
+                set("te", "trailers");
+                "grpc-encoding"
+            }
+        };
+        if self.gzip {
+            set(encoding, "gzip");
+        }
+        headers
+    }
+
+    fn read_http(&self, head: &Parts, body: &[u8]) -> Outcome {
+        let media = text_of(&head.headers, "content-type").unwrap_or_default();
+        let is_page = media.starts_with("text/html");
+        if head.status.is_success() {
+            return match is_page {
+                true => Outcome::Refused("the response is a web page: check the endpoint".into()),
+                false => self.accepted(body),
+            };
+        }
+        let message = match Status::decode(body) {
+            _ if is_page => String::new(),
+            Ok(status) if media.contains("protobuf") => status.message,
+            _ => String::from_utf8_lossy(body).into_owned(),
+        };
+        let text = self.told(format!("status {}", head.status.as_u16()), &message);
+        match head.status.as_u16() {
+            429 | 502..=504 => Outcome::Busy(text, retry_after(&head.headers)),
+            _ => Outcome::Refused(text),
+        }
+    }
+
+    /// `fields` are the headers with the trailers.
+    fn read_grpc(&self, fields: &HeaderMap, body: &[u8]) -> Outcome {
+        let Some(code) = text_of(fields, "grpc-status").and_then(|code| code.parse::<u8>().ok())
+        else {
+            return Outcome::Refused("the response is not gRPC: check the endpoint".into());
+        };
+        if code == 0 {
+            let message = body.get(GRPC_PREFIX..).unwrap_or_default();
+            if body.first() != Some(&1) {
+                return self.accepted(message);
+            }
+            let mut plain = Vec::new();
+            // The status has said that the export is accepted, whatever the message is.
+            let _ = (GzDecoder::new(message).take(MAX_RESPONSE as u64)).read_to_end(&mut plain);
+            return self.accepted(&plain);
+        }
+        let message = fields.get("grpc-message").map(HeaderValue::as_bytes);
+        let message = percent_decode(message.unwrap_or_default()).decode_utf8_lossy();
+        let text = self.told(format!("gRPC status {code}"), &message);
+        match (code, retry_info(fields)) {
+            // CANCELLED, DEADLINE_EXCEEDED, ABORTED, OUT_OF_RANGE, UNAVAILABLE and DATA_LOSS.
+            (1 | 4 | 10 | 11 | 14 | 15, delay) => Outcome::Busy(text, delay),
+            // Without a delay, RESOURCE_EXHAUSTED is permanent, as for a message that is too large.
+            (8, delay @ Some(_)) => Outcome::Busy(text, delay),
+            _ => Outcome::Refused(text),
+        }
+    }
+
+    fn accepted(&self, message: &[u8]) -> Outcome {
+        // The responses of all signals have the same fields.
+        let response = ExportTraceServiceResponse::decode(message).unwrap_or_default();
+        let partial = response.partial_success.unwrap_or_default();
+        Outcome::Accepted {
+            rejected: u64::try_from(partial.rejected_spans).unwrap_or(0),
+            text: self.told(String::new(), &partial.error_message),
+        }
+    }
+
+    /// Adds the start of a collector's message to a text. Some collectors quote the key that they refuse.
+    fn told(&self, text: String, message: &str) -> String {
+        let mut message = message.trim().to_owned();
+        let values = self.headers.values().map(HeaderValue::as_bytes);
+        let words = (values.filter_map(|value| str::from_utf8(value).ok()))
+            .flat_map(str::split_whitespace)
+            .chain(self.path.query().unwrap_or_default().split(['&', '=']));
+        // Shorter words would match by chance.
+        for secret in words.filter(|word| word.len() >= 6) {
+            message = message.replace(secret, "[redacted]");
+        }
+        let message = &message[..message.floor_char_boundary(MAX_TEXT)];
+        match text.is_empty() || message.is_empty() {
+            true => text + message,
+            false => format!("{text}: {message}"),
+        }
+    }
+}
+
+fn text_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = text_of(headers, "retry-after")?;
+    let until = || {
+        let date = httpdate::parse_http_date(text).ok()?;
+        date.duration_since(SystemTime::now()).ok()
+    };
+    text.parse().map(Duration::from_secs).ok().or_else(until)
+}
+
+fn retry_info(fields: &HeaderMap) -> Option<Duration> {
+    let text = text_of(fields, "grpc-status-details-bin")?.trim_end_matches('=');
+    let bytes = data_encoding::BASE64_NOPAD.decode(text.as_bytes()).ok()?;
+    let mut details = Status::decode(&bytes[..]).ok()?.details.into_iter();
+    let detail = details.find(|detail| detail.type_url.ends_with("/google.rpc.RetryInfo"))?;
+    let delay = RetryInfo::decode(&detail.value[..]).ok()?.retry_delay;
+    let Delay { seconds, nanos } = delay.unwrap_or_default();
+    let fraction = Duration::from_nanos(u64::try_from(nanos).ok()?);
+    Duration::from_secs(u64::try_from(seconds).ok()?).checked_add(fraction)
+}
+
+/// `google.rpc.Status`, in which a collector describes an error.
+#[derive(Message)]
+struct Status {
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<Detail>,
+}
+
+/// `google.protobuf.Any`.
+#[derive(Message)]
+struct Detail {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+/// `google.rpc.RetryInfo`.
+#[derive(Message)]
+struct RetryInfo {
+    #[prost(message, optional, tag = "1")]
+    retry_delay: Option<Delay>,
+}
+
+/// `google.protobuf.Duration`.
+#[derive(Message)]
+struct Delay {
+    #[prost(int64, tag = "1")]
+    seconds: i64,
+    #[prost(int32, tag = "2")]
+    nanos: i32,
+}
