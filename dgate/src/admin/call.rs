@@ -75,6 +75,11 @@ impl<Q, B> Call<Q, B> {
     pub(super) fn node(&self) -> Answer<Node> {
         parsed(&self.head.headers, &self.bytes)
     }
+
+    /// The format of the body.
+    pub(super) fn format(&self) -> Format {
+        format_of(media_type(&self.head.headers))
+    }
 }
 
 impl<Q, B: DeserializeOwned + JsonSchema + 'static> Call<Q, B> {
@@ -116,19 +121,25 @@ fn unread(rejection: BytesRejection) -> Refusal {
     Refusal::malformed("the body ended early")
 }
 
-/// Parses the body as JSON, or as YAML if the content type says so.
+fn media_type(headers: &HeaderMap) -> &str {
+    let value = headers.get(header::CONTENT_TYPE);
+    value.and_then(|v| v.to_str().ok()).unwrap_or("")
+}
+
+/// JSON, or YAML if the content type says so.
+fn format_of(media: &str) -> Format {
+    match media.contains("yaml") {
+        true => Format::Yaml,
+        false => Format::Json,
+    }
+}
+
+/// Parses the body in its format.
 fn parsed(headers: &HeaderMap, bytes: &[u8]) -> Answer<Node> {
     let text = crate::config::text::decode(bytes);
     let text = text.map_err(|error| Refusal::malformed(format!("the body: {error}")))?;
-    let media = headers
-        .get(header::CONTENT_TYPE)
-        .and_then(|v| v.to_str().ok())
-        .unwrap_or("");
-    let format = if media.contains("yaml") {
-        Format::Yaml
-    } else {
-        Format::Json
-    };
+    let media = media_type(headers);
+    let format = format_of(media);
     parse(&text, format).map_err(|errors| {
         // Errors with a pointer are about invalid values in a document with valid syntax.
         if errors.iter().all(|error| !error.pointer.is_empty()) {

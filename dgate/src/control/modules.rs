@@ -34,6 +34,37 @@ impl ModuleStores {
             .ok_or_else(absent)
     }
 
+    fn document(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        data: &str,
+    ) -> Result<resource::Document, StoreError> {
+        self.known(namespace, collection)?;
+        if data.len() > MAX_DATA {
+            let message = format!("data has {} bytes, more than {MAX_DATA}", data.len());
+            return Err(StoreError::new("too_large", message));
+        }
+        js::check_id(id)?;
+        let json = serde_json::from_str(data)
+            .map_err(|e| StoreError::new("invalid", format!("data is not valid JSON: {e}")))?;
+        Ok(resource::Document::new(namespace, collection, id, json))
+    }
+
+    /// Validates the write of a document, and changes nothing.
+    #[cfg(feature = "admin")]
+    pub(crate) async fn check(&self, key: &Key, data: &str) -> Result<(), StoreError> {
+        let (collection, id) = key.place();
+        let document = self.document(&key.namespace, collection, id, data)?;
+        let options = Options {
+            dry_run: true,
+            ..Options::default()
+        };
+        let change = ChangeSet::put(Spec::Document(Box::new(document)));
+        self.write(Entry::now(change, options)).await.map(drop)
+    }
+
     /// Writes on a blocking thread, because it waits for the disk.
     async fn write(&self, entry: Entry) -> Result<Applied, StoreError> {
         let ledger = self.0.clone();
@@ -68,15 +99,7 @@ impl StateStore for ModuleStores {
         if_version: Option<u64>,
         ttl: Option<Duration>,
     ) -> Result<js::Document, StoreError> {
-        self.known(namespace, collection)?;
-        if data.len() > MAX_DATA {
-            let message = format!("data has {} bytes, more than {MAX_DATA}", data.len());
-            return Err(StoreError::new("too_large", message));
-        }
-        js::check_id(id)?;
-        let json = serde_json::from_str(&data)
-            .map_err(|e| StoreError::new("invalid", format!("data is not valid JSON: {e}")))?;
-        let mut document = resource::Document::new(namespace, collection, id, json);
+        let mut document = self.document(namespace, collection, id, &data)?;
         document.expires_at = ttl.and_then(|ttl| {
             let ttl = time::Duration::try_from(ttl).ok()?;
             OffsetDateTime::now_utc().checked_add(ttl)

@@ -45,7 +45,7 @@ pub use engine::failure::Limit;
 pub(crate) use engine::metrics::ModuleMetrics;
 #[cfg(feature = "admin")]
 pub(crate) use engine::metrics::publish_metrics;
-#[cfg(feature = "cli")]
+#[cfg(feature = "admin")]
 pub(crate) use engine::outside::{Outside, Said};
 pub(crate) use engine::store::check_id;
 pub use engine::store::{

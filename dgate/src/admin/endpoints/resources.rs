@@ -11,6 +11,7 @@ use crate::resource::{Key, Kind, Spec, State, Stored};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
+use percent_encoding::percent_decode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,9 @@ const PATCH_TRIES: usize = 16;
 
 /// How long the response to a deletion waits until the deleted documents have left the storage.
 const REMOVAL: Duration = Duration::from_secs(20);
+
+/// Maximum number of characters in the comment for a revision.
+const MESSAGE: usize = 4096;
 
 const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
 
@@ -154,7 +158,19 @@ pub(super) fn conditions(
     Ok(options)
 }
 
-async fn write(shared: &Shared, key: Key, spec: Spec, options: Options) -> Answer {
+/// The comment for the revision. It is in a header, because these endpoints reject the parameter `message` of `apply`.
+fn message(headers: &HeaderMap) -> Result<String, Refusal> {
+    let value = headers.get("x-dgate-message");
+    let text = percent_decode(value.map_or(&[][..], |value| value.as_bytes())).decode_utf8();
+    let text = text.ok().filter(|text| text.chars().count() <= MESSAGE);
+    text.map(Into::into).ok_or_else(|| {
+        Refusal::malformed(format!(
+            "X-DGate-Message must be percent-encoded UTF-8 with at most {MESSAGE} characters"
+        ))
+    })
+}
+
+async fn write(call: &Call, key: Key, spec: Spec, options: Options) -> Answer {
     if let Spec::Document(document) = &spec
         && document
             .expires_at
@@ -165,7 +181,11 @@ async fn write(shared: &Shared, key: Key, spec: Spec, options: Options) -> Answe
     }
     // A patch always changes an existing resource.
     let patched = options.if_match.is_some();
-    let applied = commit(shared, ChangeSet::put(spec), options).await?;
+    let change = ChangeSet {
+        message: message(&call.head.headers)?,
+        ..ChangeSet::put(spec)
+    };
+    let applied = commit(&call.shared, change, options).await?;
     let created = !patched && applied.changes.iter().any(|c| c.op == "create");
     // The response contains the resource as written by this request, even if others have changed it since. The `ETag`
     // must belong to the resource that the client sees.
@@ -182,7 +202,7 @@ pub(super) async fn put(call: Call) -> Answer {
     let (shared, key) = (&call.shared, key(&call.path)?);
     let options = conditions(shared, &key, &call.head.headers)?;
     let spec = Spec::read_at(&key, &call.node()?).map_err(Refusal::invalid)?;
-    write(shared, key, spec, options).await
+    write(&call, key, spec, options).await
 }
 
 /// RFC 7396.
@@ -233,7 +253,7 @@ pub(super) async fn patch(call: Call) -> Answer {
         // The resource must not change between the merge and the write. Without `If-Match`, the merge is repeated.
         let asked = options.if_match;
         options.if_match = asked.or(Some(found.tag()));
-        match write(shared, key.clone(), spec, options).await {
+        match write(&call, key.clone(), spec, options).await {
             Err(refusal) if asked.is_none() && tries < PATCH_TRIES && refusal.is_precondition() => {
                 tries += 1;
             }
@@ -248,10 +268,11 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> Answer {
         cascade: call.query.cascade,
         ..conditions(shared, &key, &call.head.headers)?
     };
-    if commit(shared, ChangeSet::delete(key), options)
-        .await?
-        .unlisted
-    {
+    let change = ChangeSet {
+        message: message(&call.head.headers)?,
+        ..ChangeSet::delete(key)
+    };
+    if commit(shared, change, options).await?.unlisted {
         let ledger = shared.gateway.control().ledger().clone();
         // The change is made, whatever happens here.
         let _ = tokio::task::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;

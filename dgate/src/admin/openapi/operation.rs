@@ -58,6 +58,14 @@ impl Describer {
         if has_etag || path.ends_with("{change}") {
             parameters.extend(preconditions(&operation.method));
         }
+        let makes_revision = operation.method != Method::GET && kind != Some(Kind::Document);
+        if operation.path.ends_with("{key}") && makes_revision {
+            let words = "Comment for the revision, percent-encoded.";
+            let (name, schema) = ("X-DGate-Message", json!({"type": "string"}));
+            parameters.push(
+                json!({"name": name, "in": "header", "description": words, "schema": schema}),
+            );
+        }
         let problem = json!({"$ref": "#/components/responses/problem"});
         let mut responses = json!({"default": problem});
         for &(status, content) in &operation.responses {

@@ -119,7 +119,7 @@ impl Engine {
     }
 
     /// Creates an engine whose network and time are simulated.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "admin")]
     pub(crate) fn within(
         outside: Arc<dyn crate::js::engine::outside::Outside>,
         state: Option<Arc<dyn StateStore>>,
@@ -231,7 +231,10 @@ impl Engine {
             let module = &one.module;
             let (hooks, handler) =
                 handlers::choose(module, *exports).map_err(|fault| vec![fault])?;
-            let metrics = ModuleMetrics::of(namespace, &module.name);
+            let metrics = match self.0.is_isolated() {
+                true => Arc::default(),
+                false => ModuleMetrics::of(namespace, &module.name),
+            };
             metrics.expect(hooks, handler, !module.schedule.is_empty());
             let meta = Meta {
                 namespace: namespace.into(),

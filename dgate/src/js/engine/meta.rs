@@ -149,6 +149,9 @@ impl Meta {
                 request_id: exchange.id().to_owned(),
                 failure: cause == Cause::Failure,
             });
+            if outside.is_isolated() {
+                return;
+            }
         }
         let admitted = match cause {
             Cause::Console => Some(0),

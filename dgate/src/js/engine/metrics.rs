@@ -29,9 +29,12 @@ fn exceeded(limit: Limit) -> Series {
     ("dgate_module_limit_exceeded_total", Some(label))
 }
 
+/// The default belongs to no module, and counts nothing.
 #[derive(Default)]
 pub(crate) struct ModuleMetrics {
     names: Names,
+    /// Whether its values reach the recorder.
+    is_registered: bool,
     tally: Arc<Tally>,
     durations: [OnceLock<Histogram>; Hook::Scheduled as usize + 1],
     entries: OnceLock<Histogram>,
@@ -43,6 +46,7 @@ impl ModuleMetrics {
     pub(crate) fn of(namespace: &str, module: &str) -> Arc<Self> {
         MODULES.get([namespace.into(), module.into(), "".into()], |names| Self {
             names,
+            is_registered: true,
             tally: tally(Subject::Module, namespace, module, ""),
             ..Self::default()
         })
@@ -77,14 +81,20 @@ impl ModuleMetrics {
         self.tally.ended(is_ok, took);
         let labels = || self.labels(Some(("hook", hook.name())));
         self.durations[hook as usize]
-            .get_or_init(|| histogram!("dgate_module_duration_seconds", labels()))
+            .get_or_init(|| match self.is_registered {
+                true => histogram!("dgate_module_duration_seconds", labels()),
+                false => Histogram::noop(),
+            })
             .record(took);
     }
 
     /// Records how long the module blocked its thread.
     pub(crate) fn entered(&self, took: Duration) {
         (self.entries)
-            .get_or_init(|| histogram!("dgate_js_entry_seconds", self.labels(None)))
+            .get_or_init(|| match self.is_registered {
+                true => histogram!("dgate_js_entry_seconds", self.labels(None)),
+                false => Histogram::noop(),
+            })
             .record(took);
     }
 
@@ -101,6 +111,9 @@ impl ModuleMetrics {
     }
 
     fn count(&self, series: Series, count: u64) {
+        if !self.is_registered {
+            return;
+        }
         let mut counters = self.counters.lock();
         let register = || counter!(series.0, self.labels(series.1));
         (counters.entry(series).or_default().get_or_init(register)).increment(count);

@@ -1,5 +1,5 @@
-//! Replaces the environment of modules outside a gateway: `dgate module run` receives their log, and
-//! `dgate module test` also answers their `fetch` calls.
+//! Replaces the environment of modules outside a gateway: `dgate module run` receives their log.
+//! `dgate module test` and the tries of the Admin API also answer their `fetch` calls.
 
 use dgate_core::{BoxFuture, Request, Response};
 use url::Url;
@@ -20,6 +20,11 @@ pub(crate) trait Outside: Send + Sync + 'static {
 
     /// Called when a hook and all its work passed to `waitUntil` have ended.
     fn ended(&self) {}
+
+    /// Whether the modules leave no trace in the log and the metrics of the process, in which others serve traffic.
+    fn is_isolated(&self) -> bool {
+        false
+    }
 }
 
 /// A log entry of a module.

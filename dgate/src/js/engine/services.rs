@@ -21,7 +21,7 @@ pub(crate) struct Services {
     pub(crate) state: Arc<dyn StateStore>,
     pub(crate) secrets: Arc<dyn SecretStore>,
     pub(crate) threads: Threads,
-    /// Set only outside a gateway, by the command line.
+    /// Set only by the command line, and for a try.
     pub(crate) outside: Option<Arc<dyn Outside>>,
 }
 
@@ -45,6 +45,11 @@ impl Services {
             threads: Threads::default(),
             outside,
         })
+    }
+
+    /// See [`Outside::is_isolated`].
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.outside.as_ref().is_some_and(|o| o.is_isolated())
     }
 
     /// The cache of a namespace that was created at `since`. If a namespace is deleted and created again, it gets an

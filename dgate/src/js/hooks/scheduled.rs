@@ -49,7 +49,7 @@ impl JsModule {
             .ran(Hook::Scheduled, result.is_ok(), begun.elapsed());
         if let Err(failure) = &result {
             call.note(Hook::Scheduled.name(), failure);
-        } else {
+        } else if !meta.services.is_isolated() {
             tracing::info!(
                 exchange.id = call.exchange().id(),
                 namespace = &*meta.namespace,

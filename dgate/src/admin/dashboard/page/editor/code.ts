@@ -1,0 +1,183 @@
+// A code editor: a transparent `textarea` on top of its coloured copy. Selection, undo, input methods and screen
+// readers are therefore those of the browser.
+
+import { fill, h } from "../dom.ts";
+import { prose } from "../ui.ts";
+import { coloured, type Language, tokenize } from "./highlight.ts";
+
+export interface Mark {
+  tone: "bad" | "warn";
+  text: string;
+  line?: number;
+  column?: number;
+}
+
+export interface Options {
+  label: string;
+  language: Language;
+  readOnly?: boolean;
+  oninput?: (text: string) => void;
+}
+
+/** Larger texts are usually bundles, and get no colours. */
+const COLOURED = 100_000;
+/** The height of a line in editor.css. */
+const LINE = 20;
+
+let editors = 0;
+
+export class Editor {
+  readonly element: HTMLElement;
+  readonly input: HTMLTextAreaElement;
+  readonly #options: Options;
+  readonly #numbers = h("pre", { class: "numbers", "aria-hidden": "true" });
+  readonly #copy = h("pre", { class: "copy", "aria-hidden": "true" });
+  readonly #bands = h("div", { class: "bands", "aria-hidden": "true" });
+  readonly #list = h("ul", { class: "marks" });
+  readonly #cursor = h("span");
+  readonly #frame: HTMLElement;
+  /** What each line of the copy shows. */
+  #drawn: string[] = [];
+  /** Tab leaves the editor until the person clicks or types in it, and again after Escape. */
+  #indents = false;
+
+  constructor(options: Options) {
+    this.#options = options;
+    const hint = h("span", { id: `editor-${++editors}` }, !options.readOnly && "Esc, then Tab leaves the editor");
+    this.input = h("textarea", {
+      "aria-label": options.label,
+      "aria-describedby": hint.id,
+      readonly: options.readOnly,
+      wrap: "off",
+      spellcheck: "false",
+      autocapitalize: "off",
+      autocomplete: "off",
+      autocorrect: "off",
+      oninput: () => {
+        this.#indents = true;
+        this.#draw();
+        options.oninput?.(this.input.value);
+      },
+      onkeydown: (event) => this.#pressed(event),
+      onpointerdown: () => (this.#indents = true),
+      onblur: () => (this.#indents = false),
+      onselectionchange: () => this.#moved(),
+    });
+    const sheet = h("div", { class: "sheet" }, this.#bands, this.#copy, this.input);
+    this.#frame = h("div", { class: "frame" }, h("div", {}, this.#numbers, sheet));
+    const marks = h("div", { role: "status" }, this.#list);
+    this.element = h("div", { class: "editor" }, this.#frame, marks, h("footer", {}, hint, this.#cursor));
+  }
+
+  set text(text: string) {
+    if (text === this.input.value && this.#drawn.length) return;
+    this.input.value = text;
+    this.input.setSelectionRange(0, 0);
+    this.#draw();
+  }
+
+  /** Shows errors and warnings at their lines, and in a list below the text. */
+  mark(marks: Mark[]): void {
+    const lines = this.input.value.split("\n");
+    const placed = marks.filter((mark, at) => mark.line && marks.findIndex(({ line }) => line === mark.line) === at);
+    const band = ({ tone, text, line = 1, column = 1 }: Mark) => {
+      const row = Math.min(line, lines.length) - 1;
+      const letters = [...(lines[row] ?? "").slice(0, 1000)];
+      const [, word, rest] = /^([\w$]+|.?)(.*)/s.exec(letters.slice(column - 1).join("")) ?? [];
+      const ghost = h("span", {}, letters.slice(0, column - 1).join(""), h("u", {}, word), rest);
+      const element = h("div", { class: tone, "data-line": row + 1 }, ghost, h("em", {}, text.replaceAll("`", "")));
+      element.style.top = `${row * LINE}px`;
+      return element;
+    };
+    fill(this.#bands, placed.map(band));
+    const item = ({ tone, text, line, column }: Mark) =>
+      h(
+        "li",
+        { class: tone },
+        line && h("button", { type: "button", onclick: () => this.goTo(line, column) }, `Line ${line}`),
+        h("span", {}, h("span", { class: "unseen" }, tone === "bad" ? "Error: " : "Warning: "), prose(text)),
+      );
+    const list = h("ul", {}, marks.map(item));
+    // A screen reader would repeat an unchanged list.
+    if (list.textContent !== this.#list.textContent) fill(this.#list, [...list.children]);
+    this.input.ariaInvalid = marks.some(({ tone }) => tone === "bad") ? "true" : null;
+  }
+
+  goTo(line: number, column = 1): void {
+    const lines = this.input.value.split("\n").slice(0, Math.max(line, 1));
+    // The gateway counts characters, and a string counts UTF-16 units.
+    const left = [...(lines.pop() ?? "")].slice(0, column - 1).join("");
+    const offset = [...lines, left].join("\n").length;
+    this.input.setSelectionRange(offset, offset);
+    this.input.focus({ preventScroll: true });
+    this.#frame.scrollTop = lines.length * LINE - this.#frame.clientHeight / 2;
+    this.#frame.scrollIntoView({ block: "nearest" });
+  }
+
+  #draw(): void {
+    const text = this.input.value;
+    const count = text.split("\n").length;
+    if (count !== this.#drawn.length) fill(this.#numbers, Array.from({ length: count }, (_, at) => at + 1).join("\n"));
+    if (text.length > COLOURED) {
+      fill(this.#copy, h("div", {}, `${text}\n`));
+      this.#drawn = Array(count).fill("");
+    } else {
+      if (this.#drawn[0] === "") fill(this.#copy);
+      const old = this.#drawn[0] === "" ? [] : this.#drawn;
+      const lines = tokenize(text, this.#options.language);
+      const fresh = lines.map((tokens) => JSON.stringify(tokens));
+      const shorter = Math.min(old.length, fresh.length);
+      let [start, end] = [0, 0];
+      while (start < shorter && old[start] === fresh[start]) start++;
+      while (end < shorter - start && old.at(-1 - end) === fresh.at(-1 - end)) end++;
+      for (let gone = old.length - start - end; gone > 0; gone--) this.#copy.children[start]?.remove();
+      const rows = document.createDocumentFragment();
+      for (const tokens of lines.slice(start, count - end)) rows.append(h("div", {}, coloured(tokens)));
+      this.#copy.insertBefore(rows, this.#copy.children[start] ?? null);
+      this.#drawn = fresh;
+    }
+    // The browser has scrolled the text to the cursor before the copy made room for it.
+    this.#frame.scrollBy(this.input.scrollLeft, this.input.scrollTop);
+    this.input.scrollTo(0, 0);
+  }
+
+  #moved(): void {
+    const before = this.input.value.slice(0, this.input.selectionStart).split("\n");
+    fill(this.#cursor, `Ln ${before.length}, Col ${(before.at(-1)?.length ?? 0) + 1}`);
+  }
+
+  #pressed(event: KeyboardEvent): void {
+    if (event.key === "Escape") this.#indents = false;
+    if (this.#options.readOnly || event.isComposing || event.ctrlKey || event.metaKey || event.altKey) return;
+    const { value, selectionStart: from, selectionEnd: to } = this.input;
+    const start = from && value.lastIndexOf("\n", from - 1) + 1;
+    if (event.key === "Enter") {
+      const line = value.slice(start, from);
+      const opens = this.#options.language === "yaml" ? /[:|]$|^\s*- \S+: / : /[{[(]$/;
+      this.#type(`\n${/^[ \t]*/.exec(line)?.[0]}${opens.test(line) ? "  " : ""}`);
+    } else if (event.key === "}" && from === to && /^ {2,}$/.test(value.slice(start, from))) {
+      this.input.setSelectionRange(from - 2, from);
+      this.#type("}");
+    } else if (event.key !== "Tab" || !this.#indents) {
+      return;
+    } else if (from === to && !event.shiftKey) {
+      this.#type("  ");
+    } else {
+      const end = `${value}\n`.indexOf("\n", Math.max(to - 1, from));
+      const lines = value.slice(start, end);
+      const moved = event.shiftKey ? lines.replace(/^( {1,2}|\t)/gm, "") : lines.replace(/^(?=.)/gm, "  ");
+      if (moved !== lines) {
+        this.input.setSelectionRange(start, end);
+        this.#type(moved);
+        const cursor = Math.max(start, from + moved.length - lines.length);
+        this.input.setSelectionRange(from === to ? cursor : start, from === to ? cursor : start + moved.length);
+      }
+    }
+    event.preventDefault();
+  }
+
+  /** No other way to insert text keeps the browser's undo history. */
+  #type(text: string): void {
+    document.execCommand("insertText", false, text);
+  }
+}

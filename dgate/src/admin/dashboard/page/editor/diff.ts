@@ -1,0 +1,134 @@
+// The difference of two texts by lines, its view, and the merge of two edits of one text.
+
+import { type Child, h } from "../dom.ts";
+
+export interface Line {
+  kind: " " | "+" | "-";
+  text: string;
+  before?: number;
+  after?: number;
+}
+
+/** Beyond this number of edits, the changed part counts as replaced. The search takes its square in time. */
+const EDITS = 1500;
+const CONTEXT = 3;
+/** Rows that are drawn at once. */
+const ROWS = 1000;
+
+const split = (text: string) => (text ? text.replace(/\n$/, "").split("\n") : []);
+
+export function diffLines(before: string, after: string): Line[] {
+  return compare(split(before), split(after));
+}
+
+function compare(a: string[], b: string[]): Line[] {
+  let start = 0;
+  let end = 0;
+  const shorter = Math.min(a.length, b.length);
+  while (start < shorter && a[start] === b[start]) start++;
+  while (end < shorter - start && a.at(-1 - end) === b.at(-1 - end)) end++;
+  const middle = edits(a.slice(start, a.length - end), b.slice(start, b.length - end));
+  let x = 0;
+  let y = 0;
+  return Array.from(" ".repeat(start) + middle + " ".repeat(end), (kind): Line => {
+    if (kind === "+") return { kind, text: b[y] ?? "", after: ++y };
+    if (kind === "-") return { kind, text: a[x] ?? "", before: ++x };
+    return { kind: " ", text: a[x] ?? "", before: ++x, after: ++y };
+  });
+}
+
+/** The kinds of all lines, by the algorithm of Myers. Each path has the furthest point of its diagonal. */
+function edits(a: string[], b: string[]): string {
+  let paths: { x: number; kinds: string }[] = [];
+  for (let count = 0; count <= EDITS; count++) {
+    const next: typeof paths = [];
+    for (let at = 0; at <= count; at++) {
+      const [left, above] = [paths[at - 1], paths[at]];
+      let [x, kinds] = [0, ""];
+      if (above && (!left || left.x < above.x)) [x, kinds] = [above.x, `${above.kinds}+`];
+      else if (left) [x, kinds] = [left.x + 1, `${left.kinds}-`];
+      const [from, diagonal] = [x, 2 * at - count];
+      while (x < a.length && a[x] === b[x - diagonal]) x++;
+      kinds += " ".repeat(x - from);
+      if (x === a.length && x - diagonal === b.length) return kinds;
+      next.push({ x, kinds });
+    }
+    paths = next;
+  }
+  return "-".repeat(a.length) + "+".repeat(b.length);
+}
+
+export function diffView(before: string, after: string, label: string): HTMLElement {
+  const all = diffLines(before, after);
+  const changes = (line: Line) => line.kind !== " ";
+  if (!all.some(changes)) {
+    return h("p", { class: "muted" }, before === after ? "No difference." : "Only the last line break differs.");
+  }
+  const row = ({ kind, text, before, after }: Line) =>
+    h(
+      "div",
+      { class: kind === "+" ? "added" : kind === "-" && "removed" },
+      h("span", { "aria-hidden": "true" }, before),
+      h("span", { "aria-hidden": "true" }, after),
+      h("span", {}, kind),
+      h(kind === "+" ? "ins" : kind === "-" ? "del" : "code", {}, text),
+    );
+  const rows = (lines: Line[], open: number, what: string): Child => {
+    const rest = lines.slice(open);
+    const onclick = () => {
+      view.focus();
+      more.replaceWith(...h("div", {}, rows(rest, ROWS, what)).childNodes);
+    };
+    const more = h("button", { type: "button", onclick }, `Show ${rest.length} ${what} lines`);
+    return [lines.slice(0, open).map(row), rest.length > 0 && more];
+  };
+  const runs: { near: boolean; lines: Line[] }[] = [];
+  for (const [at, line] of all.entries()) {
+    const near = all.slice(Math.max(at - CONTEXT, 0), at + CONTEXT + 1).some(changes);
+    if (runs.at(-1)?.near !== near) runs.push({ near, lines: [] });
+    runs.at(-1)?.lines.push(line);
+  }
+  const view: HTMLElement = h(
+    "div",
+    { class: "diff", role: "group", "aria-label": label, tabindex: -1 },
+    runs.map(({ near, lines }) => (near || lines.length < 4 ? rows(lines, ROWS, "more") : rows(lines, 0, "unchanged"))),
+  );
+  return view;
+}
+
+/** New lines in place of those of the base from `from` up to `to`. */
+interface Hunk {
+  from: number;
+  to: number;
+  lines: string[];
+}
+
+function hunks(base: string[], edited: string): Hunk[] {
+  const found: Hunk[] = [];
+  let at = 0;
+  for (const { kind, text } of compare(base, edited.split("\n"))) {
+    if (kind !== " " && found.at(-1)?.to !== at) found.push({ from: at, to: at, lines: [] });
+    if (kind !== "+") at++;
+    const last = found.at(-1);
+    if (kind === " " || !last) continue;
+    last.to = at;
+    if (kind === "+") last.lines.push(text);
+  }
+  return found;
+}
+
+/** Applies both edits of `base`. Where they change the same lines, `mine` wins, and `lost` counts the place. */
+export function merge(base: string, mine: string, theirs: string): { text: string; lost: number } {
+  const lines = base.split("\n");
+  const own = hunks(lines, mine);
+  const same = (a: Hunk, b: Hunk) => JSON.stringify(a) === JSON.stringify(b);
+  const other = hunks(lines, theirs).filter((a) => !own.some((b) => same(a, b)));
+  const kept = other.filter((a) => !own.some((b) => a.from < b.to && b.from < a.to));
+  const parts: string[][] = [];
+  let at = 0;
+  for (const hunk of [...kept, ...own].sort((a, b) => a.from - b.from || a.to - b.to)) {
+    parts.push(lines.slice(at, hunk.from), hunk.lines);
+    at = hunk.to;
+  }
+  return { text: [...parts.flat(), ...lines.slice(at)].join("\n"), lost: other.length - kept.length };
+}

@@ -1,0 +1,164 @@
+// The edit of one resource. The tab keeps it until it is saved or discarded, and the gateway checks it while it changes.
+
+import { isAbort, path, request } from "../api.ts";
+import { fill, h } from "../dom.ts";
+import type { View } from "../router.ts";
+import { badge } from "../ui.ts";
+import type { Mark } from "./code.ts";
+import { draftName, type Resource, recall, remember, type Stored } from "./stored.ts";
+
+/** The texts of an edit by their names, such as the source and the settings of a module. */
+export type Parts = Record<string, string>;
+
+export interface Position {
+  line: number;
+  column: number;
+}
+
+export interface Finding {
+  pointer: string;
+  detail: string;
+  position?: Position | null;
+  source_position?: Position | null;
+}
+
+export interface Checked {
+  errors: Finding[];
+  warnings: Finding[];
+  key: string | null;
+  resource: Resource | null;
+  sensitive: string | null;
+}
+
+/** What a view says about the resource that it edits. */
+export interface Subject {
+  kind: string;
+  /** Absent for a new resource, which starts with `template`. */
+  key?: string;
+  stored?: Stored;
+  template?: Parts;
+  fromFile?: boolean;
+  partsOf(resource: Resource): Parts;
+  /** The YAML for the gateway. */
+  body(parts: Parts): string;
+  /** Whether the view has input that is not in the parts. */
+  hasMore?(): boolean;
+  showParts(parts: Parts): void;
+  showFindings(findings: (Finding & Pick<Mark, "tone">)[]): void;
+  focusError(error: Finding): void;
+}
+
+/** The version from which an edit has started. It has no tag if the resource did not exist. */
+interface Base {
+  parts: Parts;
+  etag?: string;
+}
+
+/** The pause in typing after which the gateway checks the text. */
+const PAUSE = 300;
+
+export const sameParts = (a: Parts, b: Parts) => Object.keys(a).every((name) => a[name] === b[name]);
+
+export class Draft {
+  readonly subject: Subject;
+  readonly view: View;
+  /** Says whether the edit is saved and valid. */
+  readonly status = h("span", { class: "row", role: "status" });
+  base: Base;
+  parts: Parts;
+  readonly #name: string;
+  #isKept = true;
+  #timer = 0;
+  #checking?: AbortController;
+  #verdict?: HTMLElement;
+
+  constructor(view: View, subject: Subject) {
+    this.view = view;
+    this.subject = subject;
+    this.#name = draftName(subject.kind, subject.key);
+    const { stored, template = {} } = subject;
+    const kept = recall<{ base: Base; parts: Parts }>(this.#name);
+    this.base = kept?.base ?? { parts: stored ? subject.partsOf(stored.resource) : template, etag: stored?.etag };
+    this.parts = kept?.parts ?? { ...this.base.parts };
+    // Other views can be visited meanwhile, so only what the tab cannot keep needs a question.
+    view.guard(() => (this.isChanged && !this.#isKept) || !!subject.hasMore?.());
+    addEventListener("beforeunload", (event) => this.isChanged && event.preventDefault(), { signal: view.signal });
+    view.signal.addEventListener("abort", () => clearTimeout(this.#timer));
+  }
+
+  get isChanged(): boolean {
+    return !sameParts(this.parts, this.base.parts) || !!this.subject.hasMore?.();
+  }
+
+  /** Shows the parts, and checks them. */
+  start(): void {
+    this.subject.showParts(this.parts);
+    this.edit({}, 0);
+  }
+
+  edit(parts: Parts, pause = PAUSE): void {
+    Object.assign(this.parts, parts);
+    const isSame = sameParts(this.parts, this.base.parts);
+    this.#isKept = remember(this.#name, isSame ? undefined : { base: this.base, parts: this.parts });
+    this.#report(this.#verdict);
+    this.#checking?.abort();
+    this.#checkIn(pause);
+  }
+
+  /** Forgets the edit. */
+  end(): void {
+    this.base = { parts: this.parts };
+    this.subject.hasMore = undefined;
+    clearTimeout(this.#timer);
+    remember(this.#name, undefined);
+  }
+
+  /** The result for the present text, with the focus at its first error. `undefined` if it has one. */
+  async valid(): Promise<(Checked & { key: string; resource: Resource; body: string }) | undefined> {
+    clearTimeout(this.#timer);
+    const body = this.subject.body(this.parts);
+    const checked = await this.#check();
+    const { errors, key, resource } = checked;
+    if (errors[0]) this.subject.focusError(errors[0]);
+    else if (key && resource) return { ...checked, key, resource, body };
+  }
+
+  #checkIn(pause: number): void {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => {
+      this.#check().catch((error) => {
+        if (isAbort(error)) return;
+        this.#report(badge(`Not checked: ${error.status ? error.message : "no connection"}`, "warn"));
+        if (!error.status || error.status >= 500) this.#checkIn(2000);
+      });
+    }, pause);
+  }
+
+  async #check(): Promise<Checked> {
+    const { subject } = this;
+    // A late response must not mark the lines of a newer text.
+    this.#checking?.abort();
+    this.#checking = new AbortController();
+    const signal = AbortSignal.any([this.#checking.signal, this.view.signal]);
+    const options = { body: subject.body(this.parts), type: "application/yaml", signal };
+    const { data } = await request<Checked>("POST", path("check", subject.kind), options);
+    signal.throwIfAborted();
+    if (subject.key && data.key && data.key !== subject.key) {
+      const detail = `this is \`${subject.key}\`, and it cannot be renamed: create \`${data.key}\` as a new resource`;
+      data.errors = [{ pointer: "", detail }];
+    }
+    subject.showFindings([
+      ...data.errors.map((finding) => ({ ...finding, tone: "bad" as const })),
+      ...data.warnings.map((finding) => ({ ...finding, tone: "warn" as const })),
+    ]);
+    const { length } = data.errors;
+    this.#report(length ? badge(length === 1 ? "1 error" : `${length} errors`, "bad") : badge("Valid", "good"));
+    return data;
+  }
+
+  #report(verdict?: HTMLElement): void {
+    this.#verdict = verdict;
+    const text = `${this.isChanged ? "Unsaved" : ""}${verdict?.textContent ?? ""}`;
+    if (text !== this.status.textContent) fill(this.status, this.isChanged && badge("Unsaved"), verdict);
+  }
+}

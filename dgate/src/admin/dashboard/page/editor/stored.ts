@@ -1,0 +1,131 @@
+// Resources as the Admin API stores them, and what this tab remembers about their edits.
+
+import { ApiError, address, get, path, request } from "../api.ts";
+import { type Child, h } from "../dom.ts";
+import { time } from "../format.ts";
+import { href, resourceHref } from "../router.ts";
+import { badge, facts, panel } from "../ui.ts";
+import { toYaml } from "./yaml.ts";
+
+export type Resource = Record<string, unknown>;
+
+export interface Stored {
+  resource: Resource;
+  etag: string;
+}
+
+export interface Summary {
+  kind: string;
+  key: string;
+  summary: string;
+  tags: string[];
+  from_file: boolean;
+}
+
+export interface References {
+  uses: Summary[];
+  used_by: Summary[];
+  used_by_count: number;
+  from_file: boolean;
+  sensitive: string | null;
+}
+
+export const FROM_FILE =
+  "The configuration file declares this resource. A change here lasts until the file changes it, so change the file too.";
+
+/** The id of a document can contain slashes. */
+export function pathOf(kind: string, key: string): string {
+  const parts = key.split("/");
+  return path(kind, ...(kind === "document" ? [...parts.slice(0, 2), parts.slice(2).join("/")] : parts));
+}
+
+/** `undefined` if the resource does not exist. */
+export async function load(kind: string, key: string, signal?: AbortSignal): Promise<Stored | undefined> {
+  try {
+    const { data, etag = "" } = await request<Resource>("GET", pathOf(kind, key), { signal });
+    return { resource: data, etag };
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 404)) throw error;
+  }
+}
+
+export const referencesOf = (kind: string, key: string, signal: AbortSignal) =>
+  get<References>(path("references", kind), { key }, signal);
+
+/** The fields that a person writes, with the name first. */
+export function yamlOf(resource: Resource): string {
+  const { revision, version, created_at, updated_at, warnings, ...fields } = resource;
+  const first = ["name", "id", "collection", "namespace"].filter((name) => name in fields);
+  return toYaml({ ...Object.fromEntries(first.map((name) => [name, fields[name]])), ...fields });
+}
+
+/** Whether the browser has rounded an integer of the resource. Saving would then change it. */
+export function isRounded(value: unknown): boolean {
+  if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) <= 2 ** 64;
+  return typeof value === "object" && value !== null && Object.values(value).some(isRounded);
+}
+
+/** The storage of the tab survives a reload. It may be full or blocked, and `remember` then returns false. */
+export function remember(name: string, value: unknown): boolean {
+  try {
+    const key = `dgate.${name} ${address.pathname}`;
+    sessionStorage.removeItem(key);
+    if (value !== undefined) sessionStorage.setItem(key, JSON.stringify(value));
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+export function recall<T>(name: string): T | undefined {
+  try {
+    return JSON.parse(sessionStorage.getItem(`dgate.${name} ${address.pathname}`) ?? "");
+  } catch {}
+}
+
+export const draftName = (kind: string, key = "") => `draft ${kind} ${key}`;
+
+export const linkTo = ({ kind, key }: { kind: string; key: string }, text = key) =>
+  h("a", { href: resourceHref(kind, key) }, text);
+
+export function tagLinks(tags: string[]): Child {
+  return tags.map((tag) => h("a", { class: "badge", href: href(["resources"], { q: `tag:${tag}` }) }, tag));
+}
+
+/** The history of a resource and its references in both directions. */
+export function about(resource: Resource, references?: References): HTMLElement {
+  const { revision, version, updated_at, tags } = resource;
+  const list = (title: string, items: Summary[], count = items.length) =>
+    count > 0 && [
+      h("h3", {}, title),
+      h(
+        "ul",
+        { class: "links", "aria-label": title },
+        items.map((item) =>
+          h(
+            "li",
+            {},
+            h("span", { class: "muted" }, item.kind),
+            linkTo(item, item.key.split("/").at(-1)),
+            h("span", { class: "muted mono" }, item.summary),
+          ),
+        ),
+        count > items.length && h("li", { class: "muted" }, `and ${count - items.length} more`),
+      ),
+    ];
+  return panel(
+    "Details",
+    h(
+      "div",
+      { class: "body stack about" },
+      facts([
+        ["Revision", references && Number(revision) > 0 && h("a", { href: `#/revisions/${revision}` }, `${revision}`)],
+        ["Version", version as number | undefined],
+        ["Changed", typeof updated_at === "string" && time(updated_at)],
+        ["Source", references && (references.from_file ? badge("Configuration file", "info") : "Admin API")],
+        ["Tags", Array.isArray(tags) && h("span", { class: "row" }, tagLinks(tags))],
+      ]),
+      references && [list("Uses", references.uses), list("Used by", references.used_by, references.used_by_count)],
+    ),
+  );
+}

@@ -1,0 +1,191 @@
+// Sends a request to the text in the editor, and shows the response with everything that the module has logged.
+
+import { get, isAbort, path, request } from "../api.ts";
+import { type Child, fill, h } from "../dom.ts";
+import type { Editor, Mark } from "../editor/code.ts";
+import type { Draft, Position } from "../editor/draft.ts";
+import { coloured, tokenize } from "../editor/highlight.ts";
+import { linkTo, pathOf, recall, remember, type Summary } from "../editor/stored.ts";
+import { count, seconds } from "../format.ts";
+import { badge, button, field, panel, problem, select, sentence } from "../ui.ts";
+
+interface Entry {
+  kind: string;
+  level: string;
+  module: string | null;
+  message: string;
+  source_position: Position | null;
+}
+
+interface Tried {
+  route: string | null;
+  response: { status: number; headers: string[][]; body: string | null; bytes: number; truncated: boolean } | null;
+  error: string | null;
+  duration_ms: number;
+  log: Entry[];
+  log_dropped: number;
+}
+
+const METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
+
+const REACH = [
+  "The modules of the matching route run, but not its plugins. Without such a route, this module runs alone.",
+  "An echo answers in place of the service and of fetch, unless you allow the network.",
+  "The module reads the real documents. Its writes are discarded, and secrets are placeholders.",
+  "Live traffic, metrics and the configuration do not change.",
+];
+
+/** A request for the first route that lists the module. */
+export async function sampleRequest(users: Summary[], signal: AbortSignal): Promise<{ method: string; url: string }> {
+  const key = users.find(({ kind }) => kind === "route")?.key;
+  if (!key) return { method: "GET", url: "/" };
+  type Route = { namespace: string; paths?: string[]; hosts?: string[]; methods?: string[] };
+  const { namespace, paths = [], hosts = [], methods = [] } = await get<Route>(pathOf("route", key), {}, signal);
+  if (hosts.length === 0 && namespace !== "default") {
+    const { items } = await get<{ items: { patterns: string[] }[] }>("domain", { namespace, limit: 10 }, signal);
+    hosts.push(...items.flatMap(({ patterns }) => patterns));
+  }
+  const host = hosts.find((one) => !one.startsWith("/"))?.replaceAll("*", "www");
+  const pattern = paths.find((one) => one.startsWith("/")) ?? "/";
+  const sample = pattern.replace(/\/\*\*$/, "").replace(/\{(?:[^{}]|\{[^{}]*\})*\}|\*/g, "1") || "/";
+  return { method: methods[0] ?? "GET", url: host ? `http://${host}${sample}` : sample };
+}
+
+/** `onthrown` gets the exceptions that have a line in the editor. */
+export function tryPanel(
+  draft: Draft,
+  editor: Editor,
+  sample: { method: string; url: string },
+  onthrown: (marks: Mark[]) => void,
+): HTMLElement {
+  const name = `try ${draft.subject.key ?? ""}`;
+  const last = { headers: "", body: "", ...sample, ...recall<object>(name) };
+  const method = select(METHODS, last.method);
+  const url = h("input", { class: "mono", value: last.url, spellcheck: "false", autocapitalize: "off" });
+  const area = (text: string, placeholder?: string) =>
+    h("textarea", { class: "mono", rows: 3, spellcheck: "false", placeholder }, text);
+  const [headers, body] = [area(last.headers, "Content-Type: application/json"), area(last.body)];
+  const network = h("input", { type: "checkbox" });
+  const result = h("div", { class: "stack result" });
+  const said = h("span", { class: "unseen", role: "status" });
+
+  async function run(scheduled: boolean): Promise<void> {
+    try {
+      const checked = await draft.valid();
+      if (!checked) throw new Error("the module has errors: correct them first");
+      const { source } = draft.parts;
+      const lines = headers.value.split("\n").filter((line) => line.trim());
+      const json = {
+        module: checked.resource,
+        method: method.value,
+        url: url.value.trim().replace(/[^!-~]+/g, encodeURI) || "/",
+        headers: lines.map((line) => line.split(/:(.*)/, 2).map((part) => part.trim())),
+        body: body.value,
+        network: network.checked,
+        scheduled,
+      };
+      const to = path("module", ...checked.key.split("/"), "try");
+      const { data } = await request<Tried>("POST", to, { json, signal: draft.view.signal });
+      fill(result, outcome(data, checked.key, editor));
+      fill(said, data.response ? `Response ${data.response.status}` : "The try has ended");
+      const thrown = data.log.filter(({ kind, source_position }) => kind === "exception" && source_position);
+      const mark = ({ message, source_position }: Entry): Mark => ({
+        tone: "bad",
+        text: message.split("\n")[0] ?? "",
+        ...source_position,
+      });
+      if (source === draft.parts.source) onthrown(thrown.map(mark));
+    } catch (error) {
+      if (!isAbort(error)) fill(result, problem(error));
+    }
+  }
+
+  const send = button("Send", () => run(false), "primary");
+  send.title = "Ctrl+Enter";
+  const onkeydown = (event: KeyboardEvent) => {
+    const isWanted = event.ctrlKey || event.metaKey || event.target === url;
+    if (event.key !== "Enter" || event.isComposing || !isWanted || document.querySelector("dialog")) return;
+    event.preventDefault();
+    send.click();
+  };
+  addEventListener("keydown", onkeydown, { signal: draft.view.signal });
+  const job = button("Run scheduled", () => run(true));
+  const offerJob = () => (job.hidden = !/\bscheduled\b/.test(draft.parts.source ?? ""));
+  editor.input.addEventListener("input", offerJob);
+  offerJob();
+  const oninput = () =>
+    remember(name, { method: method.value, url: url.value, headers: headers.value, body: body.value });
+  return panel(
+    "Try the unsaved source",
+    h(
+      "div",
+      { class: "body stack", oninput },
+      h("div", { class: "request" }, field("Method", method), field("URL", url), send),
+      h(
+        "details",
+        { open: !!(last.headers || last.body) },
+        h("summary", {}, "Headers and body"),
+        h("div", { class: "stack" }, field("Headers", headers), field("Body", body)),
+      ),
+      h(
+        "details",
+        {},
+        h("summary", {}, "What a try reaches"),
+        h(
+          "ul",
+          { class: "muted" },
+          REACH.map((text) => h("li", {}, text)),
+        ),
+      ),
+      h(
+        "div",
+        { class: "row spread" },
+        h("label", {}, network, " Allow the network: really call the service and fetch"),
+        job,
+      ),
+      said,
+      result,
+    ),
+  );
+}
+
+function outcome({ route, response, error, duration_ms, log, log_dropped }: Tried, key: string, editor: Editor): Child {
+  const [namespace, name] = key.split("/");
+  const status = response?.status ?? 0;
+  const tone = error || status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
+  const entry = ({ kind, level, module, message, source_position: at }: Entry) =>
+    h(
+      "li",
+      { class: level === "error" ? "bad" : level === "warn" && "warn" },
+      h("span", { class: "muted" }, kind === "console" ? level : kind),
+      h("pre", {}, module && module !== name && `${module}: `, message),
+      at && h("button", { type: "button", onclick: () => editor.goTo(at.line, at.column) }, `Line ${at.line}`),
+    );
+  const text = response?.body ?? "";
+  const isJson = response?.headers.some(([name, value]) => name === "content-type" && value?.includes("json"));
+  const shown = isJson && text.length < 50_000 ? tokenize(text, "script").map((line) => [coloured(line), "\n"]) : text;
+  return [
+    h(
+      "div",
+      { class: "row" },
+      badge(status || (error ? "Failed" : "Done"), tone),
+      h("span", { class: "muted" }, seconds(duration_ms / 1000)),
+      response && h("span", { class: "muted" }, `${response.truncated ? "first " : ""}${count(response.bytes)} bytes`),
+      response &&
+        (route
+          ? h("span", { class: "muted" }, "route ", linkTo({ kind: "route", key: `${namespace}/${route}` }, route))
+          : h("span", { class: "muted" }, "alone, without a route")),
+    ),
+    error && !log.some(({ kind }) => kind === "exception") && h("p", { class: "notice bad" }, sentence(error)),
+    log.length > 0 && h("ul", { class: "entries", "aria-label": "Log", tabindex: 0 }, log.map(entry)),
+    log_dropped > 0 && h("p", { class: "muted" }, `${count(log_dropped)} more entries were dropped.`),
+    response &&
+      h(
+        "pre",
+        { class: "code response", role: "group", "aria-label": "Response", tabindex: 0 },
+        response.headers.map(([name, value]) => [h("span", { class: "muted" }, `${name}: `), value, "\n"]),
+        response.headers.length > 0 && "\n",
+        response.body === null ? h("span", { class: "muted" }, "The body is not text.") : shown,
+      ),
+  ];
+}

@@ -1,0 +1,154 @@
+// The view Modules: the list, and the editor of one module with its settings and its tries.
+
+import { session } from "../api.ts";
+import { fill, h } from "../dom.ts";
+import { Editor, type Mark } from "../editor/code.ts";
+import { Draft, type Finding, type Parts } from "../editor/draft.ts";
+import { actions, deleteButton } from "../editor/review.ts";
+import { about, draftName, FROM_FILE, load, type Resource, recall, referencesOf, yamlOf } from "../editor/stored.ts";
+import { quoted } from "../editor/yaml.ts";
+import { showList } from "../resources/list.ts";
+import { href, type View } from "../router.ts";
+import { field, heading, prose } from "../ui.ts";
+import { sampleRequest, tryPanel } from "./try.ts";
+
+const TEMPLATE = `import type { Context } from "dgate";
+
+export function requestHandler(ctx: Context) {
+  const name = new URL(ctx.request.url).searchParams.get("name") ?? "world";
+  console.log("greeting", name);
+  return Response.json({ hello: name });
+}
+`;
+
+const SETTINGS = "YAML with `env`, `permissions`, `limits`, `schedule`, `tags` and the other fields of a module.";
+
+/** A `textarea` has only line feeds. */
+const typed = (source: unknown) => String(source).replace(/\r\n?/g, "\n");
+
+function partsOf({ name, namespace, source, ...fields }: Resource): Parts {
+  return { source: typed(source), settings: yamlOf(fields).replace(/^\{\}\n$/, "") };
+}
+
+export async function show(view: View): Promise<void> {
+  if (view.path.length === 0) return showList(view, "Modules", "module");
+  const { canWrite } = session;
+  const key = view.path.join("/") === "new" ? undefined : view.path.join("/");
+  const stored = key ? await load("module", key, view.signal) : undefined;
+  if (!stored && key && !(canWrite && recall(draftName("module", key))))
+    throw new Error(`module \`${key}\` does not exist`);
+  if (!key && !canWrite) throw new Error("this Admin API is read-only");
+  const references = key && stored ? await referencesOf("module", key, view.signal) : undefined;
+  const sample = await sampleRequest(canWrite ? (references?.used_by ?? []) : [], view.signal);
+
+  let found: Mark[] = [];
+  let thrown: Mark[] = [];
+  const source = new Editor({
+    label: "Source",
+    language: "script",
+    readOnly: !canWrite,
+    oninput(source) {
+      thrown = [];
+      draft.edit({ source });
+    },
+  });
+  const settings = new Editor({
+    label: "Settings",
+    language: "yaml",
+    readOnly: !canWrite,
+    oninput: (settings) => draft.edit({ settings }),
+  });
+  const more = h(
+    "details",
+    { class: "settings" },
+    h("summary", {}, "Settings"),
+    h("div", { class: "stack" }, h("p", { class: "muted" }, prose(SETTINGS)), settings.element),
+  );
+  const input = (part: string): HTMLInputElement =>
+    h("input", {
+      spellcheck: "false",
+      oninput: (event) => draft.edit({ [part]: (event.target as HTMLInputElement).value }),
+    });
+  const names = { "/name": input("name"), "/namespace": input("namespace") };
+  // The name and the source follow the settings in the text that the gateway gets.
+  const inSettings = ({ position }: Finding) => !!position && position.line <= settings.input.value.split("\n").length;
+  const draft: Draft = new Draft(view, {
+    kind: "module",
+    key,
+    stored,
+    template: { source: TEMPLATE, settings: "", name: "hello", namespace: "default" },
+    fromFile: references?.from_file,
+    partsOf,
+    body(parts) {
+      const [namespace = "", name = ""] = key ? view.path : [parts.namespace, parts.name];
+      const old = String(stored?.resource.source);
+      let text = parts.source ?? "";
+      if (stored && text === typed(old)) text = old;
+      else if (old.includes("\r\n")) text = text.replaceAll("\n", "\r\n");
+      return `${parts.settings}\nname: ${quoted(name)}\nnamespace: ${quoted(namespace)}\nsource: ${quoted(text)}\n`;
+    },
+    showParts(parts) {
+      source.text = parts.source ?? "";
+      settings.text = parts.settings ?? "";
+      more.open ||= !!parts.settings;
+      names["/name"].value = parts.name ?? "";
+      names["/namespace"].value = parts.namespace ?? "";
+    },
+    showFindings(all) {
+      const ofSettings = all.filter(inSettings);
+      settings.mark(ofSettings.map(({ tone, detail, position }) => ({ tone, text: detail, ...position })));
+      more.open ||= ofSettings.length > 0;
+      const others = all.filter((finding) => !inSettings(finding));
+      found = others.map(({ tone, detail, source_position }) => ({ tone, text: detail, ...source_position }));
+      source.mark([...found, ...thrown]);
+    },
+    focusError(error) {
+      const { pointer, position, source_position: at } = error;
+      if (inSettings(error)) settings.goTo(position?.line ?? 1, position?.column);
+      else if (!key && (pointer === "/name" || pointer === "/namespace")) names[pointer].focus();
+      else source.goTo(at?.line ?? 1, at?.column);
+    },
+  });
+  const onthrown = (marks: Mark[]) => {
+    thrown = marks;
+    source.mark([...found, ...thrown]);
+  };
+
+  const [namespace, module] = view.path;
+  view.title(key ? `module ${key}` : "New module");
+  fill(
+    view.root,
+    heading(key ? [h("span", { class: "muted" }, "module "), key] : "New module", canWrite && actions(draft)),
+    canWrite && references?.from_file && h("p", { class: "notice info" }, FROM_FILE),
+    h(
+      "div",
+      { class: "workbench module" },
+      h(
+        "div",
+        { class: "stack" },
+        !key && h("div", { class: "toolbar" }, field("Name", names["/name"]), field("Namespace", names["/namespace"])),
+        source.element,
+        more,
+      ),
+      h(
+        "div",
+        { class: "stack" },
+        canWrite && tryPanel(draft, source, sample, onthrown),
+        key &&
+          stored && [
+            about(stored.resource, references),
+            h(
+              "div",
+              { class: "row" },
+              h("a", { class: "button", href: href(["logs"], { namespace, module }) }, "Live log"),
+              canWrite && deleteButton("module", key, stored, references?.from_file),
+            ),
+          ],
+      ),
+    ),
+  );
+  if (canWrite) draft.start();
+  else if (stored) draft.subject.showParts(partsOf(stored.resource));
+  const line = Number(view.query.get("line"));
+  if (line > 0) source.goTo(line);
+}

@@ -1,0 +1,99 @@
+// The list of resources with its search. The gateway searches, so the page holds one screenful of them.
+
+import { get, isAbort, session } from "../api.ts";
+import { type Child, fill, h } from "../dom.ts";
+import { draftName, linkTo, recall, type Summary, tagLinks } from "../editor/stored.ts";
+import { count } from "../format.ts";
+import { href, type View } from "../router.ts";
+import { badge, button, empty, field, heading, problem, table } from "../ui.ts";
+
+export const KINDS = ["route", "service", "module", "domain", "consumer", "secret", "collection", "namespace"];
+
+interface Results {
+  items: Summary[];
+  counts: Record<string, number>;
+  next: string | null;
+}
+
+/** Lists all kinds, or only one. */
+export async function showList(view: View, title: string, only?: string): Promise<void> {
+  let kind = only ?? view.query.get("kind") ?? "";
+  let searching: AbortController | undefined;
+  let timer = 0;
+  const input = h("input", {
+    type: "search",
+    value: view.query.get("q"),
+    placeholder: only ? "Name or tag:NAME" : "Name, path, host or tag:NAME",
+    oninput: () => {
+      clearTimeout(timer);
+      timer = setTimeout(refresh, 120);
+    },
+  });
+  const create = h("a", { class: "button primary" });
+  const results = h("div", { class: "panel found" });
+  const total = h("span", { class: "muted", role: "status" });
+  const filters = ["", ...KINDS].map((name) => {
+    const onclick = () => {
+      kind = name;
+      refresh();
+    };
+    return { name, element: h("button", { type: "button", onclick }) };
+  });
+
+  const row = (item: Summary): Child[] => [
+    [
+      linkTo(item, item.key.split("/").at(-1)),
+      item.from_file && badge("file"),
+      !!recall(draftName(item.kind, item.key)) && badge("unsaved", "warn"),
+    ],
+    ...(only ? [] : [item.kind]),
+    item.kind !== "namespace" && item.key.split("/")[0],
+    h("span", { class: "mono muted" }, item.summary),
+    tagLinks(item.tags),
+  ];
+
+  async function search(shown: Summary[] = [], cursor?: string): Promise<void> {
+    searching?.abort();
+    searching = new AbortController();
+    const q = input.value.trim();
+    view.setQuery({ q, kind: only ? "" : kind });
+    const signal = AbortSignal.any([searching.signal, view.signal]);
+    const { items, counts, next } = await get<Results>("search", { q, kind, cursor }, signal);
+    const all = [...shown, ...items];
+    const matches = (name: string) => (name ? (counts[name] ?? 0) : Object.values(counts).reduce((a, b) => a + b, 0));
+    for (const { name, element } of filters) {
+      fill(element, name ? `${name}s` : "all", " ", h("span", { class: "muted" }, count(matches(name))));
+      element.ariaPressed = String(name === kind);
+    }
+    create.href = kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind });
+    fill(create, `New ${kind || "resource"}`);
+    fill(total, `${count(all.length)} of ${count(matches(kind))}`);
+    const columns = ["Name", ...(only ? [] : ["Kind"]), "Namespace", "Summary", "Tags"];
+    const more = async () => {
+      await search(all, next ?? undefined);
+      results.querySelectorAll<HTMLElement>("td:first-child a")[all.length]?.focus();
+    };
+    const purpose = only && "A module is a function in TypeScript that handles requests inside the gateway.";
+    fill(
+      results,
+      all.length
+        ? table(title, columns, all.map(row))
+        : empty(q ? "Nothing matches this search." : `There are no ${kind}s yet.`, !q && purpose),
+      next && h("div", { class: "body" }, button("Show more", more)),
+    );
+  }
+
+  function refresh(): void {
+    search().catch((error) => isAbort(error) || fill(results, problem(error)));
+  }
+
+  await search();
+  const kinds = filters.map(({ element }) => element);
+  fill(
+    view.root,
+    heading(title, session.canWrite && create),
+    h("div", { class: "toolbar search" }, field("Search", input), total),
+    !only && h("div", { class: "kinds", role: "group", "aria-label": "Kind" }, kinds),
+    results,
+  );
+}

@@ -1,0 +1,99 @@
+// The view Resources: the list, and one resource as YAML with links to what it uses and to what uses it.
+
+import { get, type Page, session } from "../api.ts";
+import { type Child, fill, h } from "../dom.ts";
+import { coloured, tokenize } from "../editor/highlight.ts";
+import { deleteButton } from "../editor/review.ts";
+import * as stored from "../editor/stored.ts";
+import { href, resourceHref, type View } from "../router.ts";
+import { badge, empty, heading, panel, prose } from "../ui.ts";
+import { showEditor } from "./edit.ts";
+import { showList } from "./list.ts";
+
+export async function show(view: View): Promise<void> {
+  const [kind, ...names] = view.path;
+  if (!kind) return showList(view, "Resources");
+  if (kind === "new") {
+    if (!session.canWrite) throw new Error("this Admin API is read-only");
+    const wanted = view.query.get("kind") || "route";
+    return wanted === "module" ? location.replace(href(["modules", "new"])) : showEditor(view, wanted);
+  }
+  const key = names.slice(kind === "namespace" ? 1 : 0).join("/");
+  if (kind === "module") return location.replace(resourceHref(kind, key));
+  const found = await stored.load(kind, key, view.signal);
+  const hasDraft = session.canWrite && !!stored.recall(stored.draftName(kind, key));
+  if (!found && !hasDraft) throw new Error(`${kind} \`${key}\` does not exist`);
+  const references = found && kind !== "document" ? await stored.referencesOf(kind, key, view.signal) : undefined;
+  const isRounded = stored.isRounded(found?.resource);
+  const canEdit = session.canWrite && !isRounded;
+  if (!found || hasDraft || (canEdit && view.query.has("edit"))) {
+    return showEditor(view, kind, { key, stored: found, references });
+  }
+
+  const { namespace, name } = found.resource as Record<string, string>;
+  const hidden = references?.sensitive?.slice(1).replace("/", ".");
+  const rounded = "The browser rounds a large integer of this resource. Read and change it with the command line.";
+  view.title(`${kind} ${key}`);
+  fill(
+    view.root,
+    heading(
+      [h("span", { class: "muted" }, `${kind} `), key],
+      kind === "route" && h("a", { class: "button", href: href(["logs"], { namespace, route: name }) }, "Logs"),
+      session.canWrite && deleteButton(kind, key, found, references?.from_file),
+      canEdit && h("a", { class: "button primary", href: href(["resources", ...view.path], { edit: 1 }) }, "Edit"),
+    ),
+    isRounded && h("p", { class: "notice warn" }, rounded),
+    h(
+      "div",
+      { class: "workbench" },
+      h(
+        "div",
+        { class: "stack" },
+        listing(stored.yamlOf(found.resource), references?.uses ?? []),
+        hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is set, and is never shown.`)),
+        kind === "collection" && (await documents(view, namespace, name)),
+      ),
+      stored.about(found.resource, references),
+    ),
+  );
+}
+
+/** YAML in which the names of other resources are links. */
+function listing(yaml: string, uses: stored.Summary[]): HTMLElement {
+  let section = "";
+  const lines = yaml.trimEnd().split("\n");
+  const rows = lines.slice(0, 5000).map((line) => {
+    section = /^\w+/.exec(line)?.[0] ?? section;
+    const [, before = "", kind, name, after] =
+      /^(.*?\$\{(secret):)([^}]+)(.*)/.exec(line) ??
+      /^( *(namespace|service|secret|collection): "?)([^"]+)("?)$/.exec(line) ??
+      (section === "modules" ? /^((?: {2}- | {2}- name: | {4}name: )"?)()([^":]+)("?)$/.exec(line) : null) ??
+      [];
+    const target = uses.find((one) => one.kind === (kind || "module") && one.key.split("/").at(-1) === name);
+    const [tokens = []] = tokenize(target ? before : line, "yaml");
+    return h("div", {}, h("span", {}, coloured(tokens), target && [stored.linkTo(target, name), after]));
+  });
+  const rest = lines.length > rows.length && h("p", {}, `… and ${lines.length - rows.length} more lines`);
+  return h("div", { class: "panel listing", role: "group", "aria-label": "YAML" }, rows, rest);
+}
+
+async function documents(view: View, namespace?: string, collection?: string): Promise<Child> {
+  const query = { namespace, collection };
+  const { items, next } = await get<Page<{ id: string }>>("document", { ...query, limit: 50 }, view.signal);
+  const link = (id: string) => stored.linkTo({ kind: "document", key: `${namespace}/${collection}/${id}` }, id);
+  const create = href(["resources", "new"], { ...query, kind: "document" });
+  return panel(
+    ["Documents ", next && badge("the first 50")],
+    items.length === 0 && empty("There are no documents yet."),
+    h(
+      "div",
+      { class: "body stack" },
+      h(
+        "ul",
+        { class: "links" },
+        items.map(({ id }) => h("li", {}, link(id))),
+      ),
+      session.canWrite && h("div", {}, h("a", { class: "button", href: create }, "New document")),
+    ),
+  );
+}

@@ -1,0 +1,142 @@
+//! `/api/v1/check/{kind}`: a dry run of one resource that reports each error at its line, for editors.
+
+use super::resources::kind;
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{Checked, Finding, Position};
+use crate::admin::problem::Refusal;
+use crate::config::{Diagnostic, Format, Node, Span, parse, text, told};
+use crate::control::{ChangeSet, Control, Options, Rejection};
+use crate::resource::{Key, Kind, Spec, State};
+use crate::snapshot::Warning;
+use http::StatusCode;
+use tokio::sync::Semaphore;
+
+/// A check holds the lock of writers. Editors check while people type, and a write must not queue behind all of them.
+static TURN: Semaphore = Semaphore::const_new(1);
+
+pub(super) async fn check(call: Call) -> Answer<Checked> {
+    let kind = kind(call.parameter("kind"))?;
+    // The top level of a module runs with the secrets of its `env`, so readers must not choose its code.
+    if kind == Kind::Module && call.shared.policy.load().config.watch_only {
+        let detail = "this Admin API is read-only (admin.watch_only), and a check runs the module";
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "watch_only", detail));
+    }
+    let (control, format, bytes) = (call.control(), call.format(), call.bytes);
+    let turn = TURN.acquire().await;
+    off_the_runtime(move || {
+        let _turn = turn;
+        let text = text::decode(&bytes);
+        let text = text.map_err(|error| Refusal::malformed(format!("the body: {error}")))?;
+        checked(&control, kind, &text, format)
+    })
+    .await
+}
+
+fn checked(control: &Control, kind: Kind, text: &str, format: Format) -> Answer<Checked> {
+    let invalid = |errors: Vec<Diagnostic>| Checked {
+        errors: told(&errors).into_iter().map(finding).collect(),
+        ..Checked::default()
+    };
+    let node = match parse(text, format) {
+        Ok(node) => node,
+        Err(errors) => return Ok(invalid(errors)),
+    };
+    let spec = match Spec::read(kind, &node, "") {
+        Ok(spec) => spec,
+        Err(errors) => return Ok(invalid(errors)),
+    };
+    let key = spec.key();
+    let mut checked = Checked {
+        key: Some(key.path()),
+        resource: Some(spec.to_json()),
+        sensitive: spec.sensitive().map(|(pointer, _)| pointer),
+        ..Checked::default()
+    };
+    let options = Options {
+        dry_run: true,
+        strict: true,
+        ..Options::default()
+    };
+    match control.apply(ChangeSet::put(spec), &options) {
+        Ok(applied) => {
+            let warnings = applied.warnings.iter();
+            checked.warnings = warnings.map(|one| warning(one, &key)).collect();
+        }
+        Err(Rejection::Invalid(errors) | Rejection::Conflict(errors)) => {
+            let errors = told(&errors).into_iter();
+            checked.errors = errors.map(|e| finding(placed(e, &node, &key))).collect();
+        }
+        Err(other) => return Err(other.into()),
+    }
+    if kind == Kind::Module {
+        hide_secrets(&mut checked.errors, &control.state(), &key.namespace);
+    }
+    Ok(checked)
+}
+
+/// An exception at the top level of a module may quote a value of its `env`.
+fn hide_secrets(errors: &mut [Finding], state: &State, namespace: &str) {
+    for (key, stored) in state.of_kind(Kind::Secret) {
+        let Spec::Secret(secret) = &stored.spec else {
+            continue;
+        };
+        // A shorter value would match parts of ordinary words.
+        let value = secret.data.as_deref().map(str::trim);
+        if let Some(value) = value.filter(|value| key.namespace == namespace && value.len() >= 4) {
+            for error in &mut *errors {
+                error.detail = error
+                    .detail
+                    .replace(value, &format!("[secret {}]", key.name));
+            }
+        }
+    }
+}
+
+/// Adds the position to an error of the compiler, which knows only the pointer.
+fn placed(mut error: Diagnostic, node: &Node, key: &Key) -> Diagnostic {
+    if let Some(rest) = error.detail.strip_prefix(&format!("{key}: ")) {
+        error.detail = rest.to_owned();
+    }
+    if !error.pointer.is_empty() {
+        error.span = node.diagnose(&error.pointer, "").span;
+    }
+    error
+}
+
+fn finding(error: Diagnostic) -> Finding {
+    // With another pointer, the position is in a module that imports this one.
+    let within = error.within.filter(|_| error.pointer == "/source");
+    Finding {
+        position: error.span.map(position),
+        source_position: within.as_ref().map(|within| position(within.span)),
+        detail: within.map_or(error.detail, |within| within.detail),
+        pointer: error.pointer,
+    }
+}
+
+fn warning(warning: &Warning, key: &Key) -> Finding {
+    let in_source = || {
+        let (place, detail) = warning.detail.split_once(": ")?;
+        let (line, column) = place.split_once(':')?;
+        Some((Span::new(line.parse().ok()?, column.parse().ok()?), detail))
+    };
+    let (pointer, detail, span) = match in_source() {
+        _ if warning.key != *key => ("", format!("{}: {}", warning.key, warning.detail), None),
+        Some((span, detail)) => ("/source", detail.to_owned(), Some(span)),
+        None => ("", warning.detail.clone(), None),
+    };
+    Finding {
+        pointer: pointer.to_owned(),
+        detail,
+        position: None,
+        source_position: span.map(position),
+    }
+}
+
+fn position(span: Span) -> Position {
+    Position {
+        line: span.line,
+        column: span.col,
+    }
+}

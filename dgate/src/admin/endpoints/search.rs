@@ -1,0 +1,165 @@
+//! Finds resources by their names and tags, and by their references to each other.
+
+use super::resources::{absent, kind};
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{
+    References, ReferencesQuery, ResourceSummary, SearchQuery, SearchResults, page_size,
+};
+use crate::admin::problem::Refusal;
+use crate::config::shortened;
+use crate::ledger;
+use crate::resource::{Key, Kind, Language, Spec, Stored};
+use std::collections::BTreeMap;
+
+/// Maximum number of words in a search. Each is compared with every resource.
+const WORDS: usize = 16;
+
+/// Maximum number of resources in `used_by`.
+const REFERRERS: usize = 100;
+
+pub(super) async fn search(call: Call<SearchQuery>) -> Answer<SearchResults> {
+    let (state, query) = (call.control().state(), call.query);
+    let only = query.kind.as_deref().map(kind).transpose();
+    let only = only.map_err(|_| Refusal::malformed("the query: unknown kind"))?;
+    let after = query.cursor.as_deref().map(|cursor| {
+        let parts = cursor.split_once('/');
+        let key = parts.and_then(|(kind, path)| key_at(Kind::parse(kind)?, path));
+        key.ok_or_else(|| Refusal::malformed("invalid cursor: use `next` of the previous page"))
+    });
+    let (after, limit) = (after.transpose()?, page_size(query.limit));
+    let text = query.q.unwrap_or_default();
+    if text.split_whitespace().count() > WORDS {
+        let detail = format!("the query: q has more than {WORDS} words");
+        return Err(Refusal::malformed(detail));
+    }
+    let work = move || -> Answer<SearchResults> {
+        let wanted = Wanted::of(&text);
+        let (mut items, mut counts, mut more) = (Vec::new(), BTreeMap::new(), false);
+        for (key, stored) in state.all() {
+            let elsewhere = (query.namespace.as_ref()).is_some_and(|name| *name != key.namespace);
+            if elsewhere || !wanted.matches(key, &stored.spec) {
+                continue;
+            }
+            *counts.entry(key.kind.singular()).or_default() += 1;
+            if only.is_none_or(|kind| kind == key.kind) && after.as_ref().is_none_or(|a| key > a) {
+                match items.len() < limit {
+                    true => items.push(summary(key, stored)),
+                    false => more = true,
+                }
+            }
+        }
+        let last = items.last().filter(|_| more);
+        Ok(SearchResults {
+            next: last.map(|last| format!("{}/{}", last.kind, last.key)),
+            items,
+            counts,
+            revision: state.revision(),
+        })
+    };
+    off_the_runtime(work).await
+}
+
+pub(super) async fn references(call: Call<ReferencesQuery>) -> Answer<References> {
+    let (kind, state) = (kind(call.parameter("kind"))?, call.control().state());
+    let key = call.query.key.and_then(|path| key_at(kind, &path));
+    let key = key.ok_or_else(|| {
+        Refusal::malformed("the query: key must be NAMESPACE/NAME, or the name of a namespace")
+    })?;
+    let work = move || -> Answer<References> {
+        let stored = state.get(&key).ok_or_else(|| absent(&key))?;
+        let needed = ledger::references(&stored.spec);
+        let uses = (needed.iter()).filter_map(|key| Some(summary(key, state.get(key)?)));
+        let mut users = state.all().filter(|(other, stored)| {
+            other.namespace == key.namespace && ledger::references(&stored.spec).contains(&key)
+        });
+        let first = users.by_ref().take(REFERRERS);
+        let used_by: Vec<_> = first.map(|(key, stored)| summary(key, stored)).collect();
+        Ok(References {
+            uses: uses.collect(),
+            used_by_count: used_by.len() + users.count(),
+            used_by,
+            from_file: stored.file.is_some(),
+            sensitive: stored.spec.sensitive().map(|(pointer, _)| pointer),
+        })
+    };
+    off_the_runtime(work).await
+}
+
+/// The key with this [path](Key::path).
+fn key_at(kind: Kind, path: &str) -> Option<Key> {
+    match (kind, path.split_once('/')) {
+        (Kind::Namespace, None) => Some(Key::namespace(path)),
+        (Kind::Namespace | Kind::Document, _) | (_, None) => None,
+        (_, Some((namespace, name))) => Some(Key::new(kind, namespace, name)),
+    }
+}
+
+/// The parts of a search text.
+struct Wanted<'a> {
+    tags: Vec<&'a str>,
+    /// In lower case.
+    words: Vec<String>,
+}
+
+impl<'a> Wanted<'a> {
+    fn of(text: &'a str) -> Self {
+        let all = text.split_whitespace();
+        let words = all.clone().filter(|word| !word.starts_with("tag:"));
+        Self {
+            words: words.map(str::to_lowercase).collect(),
+            tags: all.filter_map(|word| word.strip_prefix("tag:")).collect(),
+        }
+    }
+
+    fn matches(&self, key: &Key, spec: &Spec) -> bool {
+        let has = |wanted: &&str| spec.tags().iter().any(|tag| tag == wanted);
+        if !self.tags.iter().all(has) {
+            return false;
+        }
+        if self.words.is_empty() {
+            return true;
+        }
+        let text = [key.path(), spec.tags().join(" "), main_fields(spec)].join(" ");
+        let text = text.to_lowercase();
+        self.words.iter().all(|word| text.contains(word))
+    }
+}
+
+fn summary(key: &Key, stored: &Stored) -> ResourceSummary {
+    ResourceSummary {
+        kind: key.kind.singular(),
+        key: key.path(),
+        summary: shortened(main_fields(&stored.spec)),
+        tags: stored.spec.tags().to_vec(),
+        from_file: stored.file.is_some(),
+    }
+}
+
+/// The fields by which people recognise a resource. None of them is sensitive.
+fn main_fields(spec: &Spec) -> String {
+    match spec {
+        Spec::Route(route) => {
+            let request = [&route.methods, &route.hosts, &route.paths];
+            let targets: Vec<_> = route.modules.iter().chain(&route.service).collect();
+            let arrows = targets.into_iter().flat_map(|name| ["→", name.as_str()]);
+            let words = request.into_iter().flatten().map(String::as_str);
+            words.chain(arrows).collect::<Vec<_>>().join(" ")
+        }
+        Spec::Service(service) => {
+            let urls: Vec<_> = service.urls.iter().map(|one| one.url()).collect();
+            urls.join(" ")
+        }
+        Spec::Domain(domain) => domain.patterns.join(" "),
+        Spec::Module(module) => {
+            let language = match module.language {
+                Language::JavaScript => "JavaScript",
+                Language::TypeScript => "TypeScript",
+            };
+            let times = module.schedule.iter().map(String::as_str);
+            let parts: Vec<_> = [language].into_iter().chain(times).collect();
+            parts.join(", ")
+        }
+        _ => String::new(),
+    }
+}

@@ -1,0 +1,97 @@
+//! `/api/v1/module/{namespace}/{name}/try`: reads a request and a module that is not stored, for the
+//! [sandbox](crate::admin::sandbox).
+
+use super::resources::absent;
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{NoQuery, Tried, TryRequest};
+use crate::admin::problem::Refusal;
+use crate::admin::sandbox::{self, Task};
+use crate::config::Node;
+use crate::resource::{Key, Kind, Spec};
+use dgate_core::{Body, Request};
+use http::{HeaderName, HeaderValue, Uri, header};
+use tokio::sync::Semaphore;
+
+/// Each try takes a thread and an engine.
+static TRIES: Semaphore = Semaphore::const_new(4);
+
+const MAX_BODY: usize = 1024 * 1024;
+
+pub(super) async fn run(call: Call<NoQuery, TryRequest>) -> Answer<Tried> {
+    let (namespace, name) = (call.parameter("namespace"), call.parameter("name"));
+    let (key, control) = (Key::new(Kind::Module, namespace, name), call.control());
+    let (mut asked, state) = (call.body()?, control.state());
+    let home = Key::namespace(namespace);
+    state.get(&home).ok_or_else(|| absent(&home))?;
+    let spec = match asked.module.take() {
+        Some(json) => Spec::read_at(&key, &Node::from_json(&json)).map_err(|errors| {
+            Refusal::invalid(errors.into_iter().map(|e| e.below("/module")).collect())
+        })?,
+        None => state.get(&key).ok_or_else(|| absent(&key))?.spec.clone(),
+    };
+    let Spec::Module(module) = spec else {
+        return Err(absent(&key));
+    };
+    let task = Task {
+        module: *module,
+        network: asked.network,
+        request: (!asked.scheduled).then(|| request(asked)).transpose()?,
+    };
+    let busy =
+        |_| Refusal::unavailable("overloaded", "4 tries have not ended yet: try again later");
+    let permit = TRIES.try_acquire().map_err(busy)?;
+    off_the_runtime(move || {
+        let _permit = permit;
+        sandbox::run(&control, task)
+    })
+    .await
+}
+
+/// The request, with an absolute URL.
+fn request(asked: TryRequest) -> Answer<Request> {
+    if asked.body.len() > MAX_BODY {
+        return Err(Refusal::invalid_at("/body", "the body is larger than 1MiB"));
+    }
+    let length = asked.body.len();
+    let mut request = Request::new(Body::from(asked.body));
+    let method = asked.method.as_deref().unwrap_or("GET").parse();
+    let method = method.map_err(|_| "invalid method: use one such as `GET`");
+    *request.method_mut() = method.map_err(|detail| Refusal::invalid_at("/method", detail))?;
+    for (at, pair) in asked.headers.iter().enumerate() {
+        let (name, value) = field(pair).ok_or_else(|| {
+            let detail = "invalid header: expected a name and a value without line breaks";
+            Refusal::invalid_at(format!("/headers/{at}"), detail)
+        })?;
+        request.headers_mut().append(name, value);
+    }
+    let headers = request.headers_mut();
+    headers.remove(header::TRANSFER_ENCODING);
+    headers.remove(header::CONTENT_LENGTH);
+    if length > 0 {
+        headers.insert(header::CONTENT_LENGTH, length.into());
+    }
+    let url = match asked.url.as_deref().unwrap_or("/") {
+        path if path.starts_with('/') => {
+            let host = headers.get(header::HOST).and_then(|h| h.to_str().ok());
+            format!("http://{}{path}", host.unwrap_or("localhost"))
+        }
+        url => url.to_owned(),
+    };
+    let is_web = |uri: &Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.authority().is_some_and(|a| !a.as_str().contains('@'))
+    };
+    *request.uri_mut() = url.parse().ok().filter(is_web).ok_or_else(|| {
+        let detail = "invalid URL: write `/path` or `https://host/path`, with spaces as %20";
+        Refusal::invalid_at("/url", detail)
+    })?;
+    Ok(request)
+}
+
+fn field(pair: &[String]) -> Option<(HeaderName, HeaderValue)> {
+    let [name, value] = pair else {
+        return None;
+    };
+    Some((name.parse().ok()?, value.parse().ok()?))
+}

@@ -1,0 +1,204 @@
+//! Runs a module that is not stored, for one request. Like `dgate module run`, it uses an engine of its own.
+//!
+//! The live router chooses the route, and nothing else is shared with live traffic. [`stack`] has the modules and the
+//! service, [`stores`] the documents and secrets, and [`record`] the log and the echo that replaces the network.
+
+mod record;
+mod stack;
+mod stores;
+
+use super::call::Answer;
+use super::messages::{Tried, TriedResponse};
+use super::problem::Refusal;
+use crate::control::{Control, ModuleStores};
+use crate::js::Engine;
+use crate::resource::Module;
+use dgate_core::error::catch_panic;
+use dgate_core::exchange::{Client, ClientTls, PublicAddress};
+use dgate_core::layer::trace;
+use dgate_core::reply::problem_exposed;
+use dgate_core::{Error, Exchange, Pipeline, Request, Response};
+use http::uri::PathAndQuery;
+use http::{HeaderValue, header};
+use http_body_util::BodyExt;
+use record::Record;
+use stack::Matched;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use stores::{Overlay, Placeholders};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::{Instant, timeout_at};
+
+/// The time for a try, with its work after the response.
+const TIME: Duration = Duration::from_secs(10);
+
+/// Maximum size of the response body that is returned.
+const SHOWN: usize = 256 * 1024;
+
+/// Drives the timers, connections and background work of tries, so that a module cannot block the Admin API. It never
+/// ends, because the resolver of the process may keep tasks on it.
+static DRIVER: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("dgate-tries")
+        .enable_all()
+        .build()
+});
+
+/// What to try.
+pub(super) struct Task {
+    pub(super) module: Module,
+    /// It has an absolute URL. `None` runs the function `scheduled`.
+    pub(super) request: Option<Request>,
+    /// Whether requests really leave the process.
+    pub(super) network: bool,
+}
+
+/// Runs a task. It blocks the thread until the module has ended, or for [`TIME`].
+///
+/// # Errors
+/// The module does not compile, or its service cannot be built.
+pub(super) fn run(control: &Control, task: Task) -> Answer<Tried> {
+    let driver = DRIVER.as_ref();
+    let driver = driver.map_err(|e| Refusal::internal(format!("cannot start a thread: {e}")))?;
+    let (state, module) = (control.state(), task.module);
+    let record = Arc::new(Record::new(&module.name, task.network));
+    let secrets = Arc::new(Placeholders(state.clone()));
+    let documents = Overlay::new(ModuleStores(control.ledger().clone()), record.clone());
+    let engine = Engine::within(
+        record.clone(),
+        Some(Arc::new(documents)),
+        Some(secrets.clone()),
+    );
+    let mut tried = Tried {
+        route: None,
+        response: None,
+        error: None,
+        duration_ms: 0.0,
+        log: Vec::new(),
+        log_dropped: 0,
+    };
+    let begun;
+    if let Some(mut request) = task.request {
+        let ctx = begin(&mut request);
+        ctx.set_revision(state.revision());
+        let route = Matched::find(control, &state, &module, &ctx, &mut request);
+        tried.route = route.as_ref().map(|route| route.spec.name.clone());
+        let modules = stack::compile(&engine, &state, &module, route.as_ref())?;
+        let parts = stack::Parts {
+            module: &module,
+            modules: &modules,
+            route: route.as_ref(),
+            secrets: &secrets,
+            record: &record,
+        };
+        begun = Instant::now();
+        driver.block_on(async {
+            let stack = parts.assemble(&state, &ctx)?;
+            exchange(&stack, ctx, request, begun + TIME, &mut tried).await;
+            tried.duration_ms = begun.elapsed().as_secs_f64() * 1000.0;
+            // The log of `waitUntil` belongs to the try.
+            let _ = timeout_at(begun + TIME, record.settled()).await;
+            Answer::Ok(())
+        })?;
+    } else {
+        let compiled = stack::compile(&engine, &state, &module, None)?.get(&module.name);
+        let compiled = compiled.filter(|one| one.is_scheduled()).ok_or_else(|| {
+            Refusal::invalid_at("/scheduled", "the module exports no function `scheduled`")
+        })?;
+        let cron = module.schedule.first().map_or("", String::as_str);
+        let now = time::OffsetDateTime::now_utc().unix_timestamp() * 1000;
+        begun = Instant::now();
+        tried.error = compiled.run_scheduled(cron, now).err();
+        tried.duration_ms = begun.elapsed().as_secs_f64() * 1000.0;
+    }
+    (tried.log, tried.log_dropped) = record.take();
+    Ok(tried)
+}
+
+/// Gives a request the form that it has behind a listener, for a client on 127.0.0.1.
+fn begin(request: &mut Request) -> Exchange {
+    let uri = std::mem::take(request.uri_mut());
+    let path = uri.path_and_query().cloned();
+    *request.uri_mut() = path.unwrap_or(PathAndQuery::from_static("/")).into();
+    let is_https = uri.scheme_str() == Some("https");
+    let host = uri.authority().and_then(|host| host.as_str().parse().ok());
+    let host: HeaderValue = host.unwrap_or(HeaderValue::from_static("localhost"));
+    let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let mut client = Client::default();
+    (client.peer, client.ip) = (Some(peer), Some(peer.ip()));
+    client.tls = is_https.then(|| Arc::new(ClientTls::new("TLSv1.3", uri.host().map(Into::into))));
+    client.address = Some(PublicAddress::new(is_https, host.clone()));
+    let scheme = if is_https { "https" } else { "http" };
+    let headers = request.headers_mut();
+    for (name, value) in [
+        ("x-forwarded-for", HeaderValue::from_static("127.0.0.1")),
+        ("x-real-ip", HeaderValue::from_static("127.0.0.1")),
+        ("x-forwarded-proto", HeaderValue::from_static(scheme)),
+        ("x-forwarded-host", host.clone()),
+    ] {
+        headers.entry(name).or_insert(value);
+    }
+    headers.insert(header::HOST, host);
+    trace::begin(request, client)
+}
+
+/// Sends the request, and notes as much of its response as arrives until `end`.
+async fn exchange(
+    stack: &Pipeline,
+    ctx: Exchange,
+    request: Request,
+    end: Instant,
+    tried: &mut Tried,
+) {
+    let late = || format!("the try has reached its limit of {}s", TIME.as_secs());
+    let answer = async {
+        let work = catch_panic(|| stack.answer_in(ctx.clone(), request))?;
+        work.await.map_err(Error::classify)
+    };
+    let response: Response = match timeout_at(end, answer).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(error)) => {
+            let cause = error.cause_text().map(|cause| format!(": {cause}"));
+            tried.error = Some(format!("{}{}", error.detail(), cause.unwrap_or_default()));
+            problem_exposed(&error, ctx.id())
+        }
+        Err(_) => {
+            tried.error = Some(late());
+            return;
+        }
+    };
+    let (head, mut body) = response.into_parts();
+    let mut bytes = Vec::new();
+    let read = async {
+        while bytes.len() <= SHOWN
+            && let Some(frame) = body.frame().await
+        {
+            let frame = frame.map_err(|error| error.to_string())?;
+            bytes.extend_from_slice(frame.data_ref().map_or(&[][..], |data| &data[..]));
+            // A body that is always ready would never meet the timeout.
+            tokio::task::yield_now().await;
+        }
+        Ok::<(), String>(())
+    };
+    if let Err(cause) = timeout_at(end, read).await.unwrap_or_else(|_| Err(late())) {
+        tried.error = Some(format!("the response body is incomplete: {cause}"));
+    }
+    let truncated = bytes.len() > SHOWN;
+    bytes.truncate(SHOWN);
+    if let Err(error) = std::str::from_utf8(&bytes)
+        && truncated
+        && error.error_len().is_none()
+    {
+        // The limit has cut a character.
+        bytes.truncate(error.valid_up_to());
+    }
+    tried.response = Some(TriedResponse {
+        status: head.status.as_u16(),
+        headers: record::pairs(&head.headers),
+        bytes: bytes.len(),
+        body: String::from_utf8(bytes).ok(),
+        truncated,
+    });
+}

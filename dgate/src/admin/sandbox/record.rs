@@ -1,0 +1,197 @@
+//! The surroundings of a tried module: the log of the try, and the echo that answers in place of the network.
+
+use crate::admin::messages::{Position, TriedEvent};
+use crate::js::{Outside, Said};
+use dgate_core::pipeline::Answer;
+use dgate_core::upstream::{Resolve, Resolved};
+use dgate_core::{Body, BoxError, BoxFuture, Pipeline, Request, Response};
+use http::{HeaderMap, HeaderValue, header};
+use http_body_util::{BodyExt, Limited};
+use parking_lot::Mutex;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use url::Url;
+
+/// Maximum number of log entries. Exceptions have ten more, because they explain the result.
+const ENTRIES: usize = 200;
+
+/// Maximum length of an entry in bytes.
+const ENTRY: usize = 8 * 1024;
+
+/// Maximum size of a request body that the echo returns.
+const ECHOED: usize = 4 * 1024 * 1024;
+
+/// What happens during a try.
+pub(super) struct Record {
+    /// The name of the tried module.
+    module: String,
+    pub(super) network: bool,
+    /// The entries, and the number of those beyond the limit.
+    log: Mutex<(Vec<TriedEvent>, usize)>,
+    /// The number of hooks whose work has not ended.
+    active: watch::Sender<isize>,
+}
+
+impl Record {
+    pub(super) fn new(module: &str, network: bool) -> Self {
+        Self {
+            module: module.to_owned(),
+            network,
+            log: Mutex::default(),
+            active: watch::Sender::new(0),
+        }
+    }
+
+    /// Logs something that the module has caused.
+    pub(super) fn note(&self, kind: &'static str, message: String) {
+        self.add(TriedEvent {
+            kind,
+            level: "info",
+            module: None,
+            message,
+            source_position: None,
+        });
+    }
+
+    fn add(&self, mut event: TriedEvent) {
+        let (entries, dropped) = &mut *self.log.lock();
+        let spare = if event.kind == "exception" { 10 } else { 0 };
+        if entries.len() >= ENTRIES + spare {
+            *dropped += 1;
+            return;
+        }
+        if event.message.len() > ENTRY {
+            let end = event.message.floor_char_boundary(ENTRY);
+            event.message = format!("{}…", &event.message[..end]);
+        }
+        entries.push(event);
+    }
+
+    /// Waits until all hooks and their work in `waitUntil` have ended.
+    pub(super) async fn settled(&self) {
+        let mut active = self.active.subscribe();
+        let _ = active.wait_for(|active| *active <= 0).await;
+    }
+
+    pub(super) fn take(&self) -> (Vec<TriedEvent>, usize) {
+        std::mem::take(&mut *self.log.lock())
+    }
+
+    /// The topmost frame of the tried module in a stack trace: `at run (orders.ts:7:25)` or `at orders.ts:7:25`.
+    fn position(&self, message: &str) -> Option<Position> {
+        message.lines().find_map(|line| {
+            let frame = line.strip_prefix("    at ")?.trim_end_matches(')');
+            let mut parts = frame.rsplit('(').next()?.rsplitn(3, ':');
+            let (column, line) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            let (module, _) = parts.next()?.rsplit_once('.')?;
+            (module == self.module).then_some(Position { line, column })
+        })
+    }
+}
+
+impl Outside for Record {
+    fn fetch(
+        &self,
+        url: &Url,
+        request: &mut Request,
+    ) -> Option<BoxFuture<Result<Response, String>>> {
+        let fate = if self.network { "sent" } else { "echoed" };
+        self.note("fetch", format!("{} {url}: {fate}", request.method()));
+        if self.network {
+            return None;
+        }
+        let answer = echo(url.to_string(), std::mem::take(request));
+        Some(Box::pin(async move {
+            answer.await.map_err(|error| format!("fetch: {error}"))
+        }))
+    }
+
+    fn said(&self, said: Said) {
+        self.add(TriedEvent {
+            kind: if said.failure { "exception" } else { "console" },
+            level: said.level,
+            source_position: self.position(&said.message),
+            module: Some(said.module),
+            message: said.message,
+        });
+    }
+
+    fn began(&self) {
+        self.active.send_modify(|active| *active += 1);
+    }
+
+    fn ended(&self) {
+        self.active.send_modify(|active| *active -= 1);
+    }
+
+    fn is_isolated(&self) -> bool {
+        true
+    }
+}
+
+/// Logs each attempt of an upstream, and answers it unless it may leave the process.
+pub(super) struct Attempts {
+    pub(super) record: Arc<Record>,
+    /// The way to the network.
+    pub(super) inner: Option<Pipeline>,
+}
+
+impl Answer for Attempts {
+    fn answer(&self, request: Request) -> BoxFuture<Result<Response, BoxError>> {
+        let (record, inner) = (self.record.clone(), self.inner.clone());
+        Box::pin(async move {
+            let (method, url) = (request.method().clone(), request.uri().to_string());
+            let fate = if inner.is_some() { "sent" } else { "echoed" };
+            record.note("upstream", format!("{method} {url}: {fate}"));
+            match inner {
+                Some(inner) => inner.answer(request).await,
+                None => echo(url, request).await,
+            }
+        })
+    }
+}
+
+/// Replaces the lookup of host names for an upstream that never connects.
+pub(super) struct NoLookup;
+
+impl Resolve for NoLookup {
+    fn resolve(&self, _: &str) -> BoxFuture<Result<Resolved, BoxError>> {
+        Box::pin(std::future::ready(Ok(Resolved {
+            // Reserved for documentation (RFC 5737).
+            addresses: vec![Ipv4Addr::new(192, 0, 2, 1).into()],
+            ttl: Duration::from_secs(60),
+        })))
+    }
+}
+
+/// A response that describes its request in JSON.
+async fn echo(url: String, request: Request) -> Result<Response, BoxError> {
+    let (head, body) = request.into_parts();
+    let body = Limited::new(body, ECHOED).collect().await?.to_bytes();
+    let mut headers = BTreeMap::<String, String>::new();
+    for [name, value] in pairs(&head.headers) {
+        let line = headers.entry(name).or_default();
+        if !line.is_empty() {
+            line.push_str(", ");
+        }
+        line.push_str(&value);
+    }
+    let (method, body) = (head.method.as_str(), String::from_utf8_lossy(&body));
+    let text = json!({"method": method, "url": url, "headers": headers, "body": body});
+    let mut response = Response::new(Body::from(format!("{text:#}\n")));
+    let media = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(header::CONTENT_TYPE, media);
+    Ok(response)
+}
+
+/// The names and values of headers as text.
+pub(super) fn pairs(headers: &HeaderMap) -> Vec<[String; 2]> {
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let all = headers.iter();
+    all.map(|(name, value)| [name.to_string(), text(value)])
+        .collect()
+}

@@ -1,0 +1,196 @@
+//! The documents and secrets of a try. It reads the stored documents, and its writes stay in memory. It never gets the
+//! value of a secret, because its log and its response would show it.
+
+use super::record::Record;
+use crate::control::ModuleStores;
+use crate::js::{Document, Page, Query, SecretStore, StateStore, StoreError};
+use crate::resource::{Increment, Key, Kind, State};
+use async_trait::async_trait;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// Maximum number of documents that a try changes. Each has at most 1 MiB.
+const CHANGED: usize = 100;
+
+/// Has a placeholder for each stored secret.
+pub(super) struct Placeholders(pub(super) Arc<State>);
+
+impl Placeholders {
+    pub(super) fn text(&self, namespace: &str, name: &str) -> Option<String> {
+        let stored = self.0.get(&Key::new(Kind::Secret, namespace, name));
+        stored.map(|_| format!("placeholder-for-secret-{name}"))
+    }
+}
+
+#[async_trait]
+impl SecretStore for Placeholders {
+    async fn get(&self, namespace: &str, name: &str) -> Result<Option<String>, StoreError> {
+        Ok(self.text(namespace, name))
+    }
+}
+
+/// The documents that a try has written. `None` for a deleted one.
+type Changes = BTreeMap<Key, Option<Document>>;
+
+/// The stored documents with the changes of one try.
+pub(super) struct Overlay {
+    stored: ModuleStores,
+    /// Locked during a whole write, so that concurrent increments do not lose each other.
+    changes: Mutex<Changes>,
+    record: Arc<Record>,
+}
+
+impl Overlay {
+    pub(super) fn new(stored: ModuleStores, record: Arc<Record>) -> Self {
+        Self {
+            stored,
+            changes: Mutex::default(),
+            record,
+        }
+    }
+
+    async fn read(&self, changes: &Changes, key: &Key) -> Result<Option<Document>, StoreError> {
+        let (collection, id) = key.place();
+        let stored = StateStore::get(&self.stored, &key.namespace, collection, id).await?;
+        Ok(changes.get(key).cloned().unwrap_or(stored))
+    }
+
+    fn write(
+        &self,
+        changes: &mut Changes,
+        key: Key,
+        document: Option<Document>,
+    ) -> Result<(), StoreError> {
+        if changes.len() >= CHANGED && !changes.contains_key(&key) {
+            let message = format!("a try can change at most {CHANGED} documents");
+            return Err(StoreError::new("too_large", message));
+        }
+        let message = match &document {
+            Some(document) => format!("write {} = {}: not stored", key.name, document.data),
+            None => format!("delete {}: not stored", key.name),
+        };
+        self.record.note("document", message);
+        changes.insert(key, document);
+        Ok(())
+    }
+
+    /// Writes the version after `known`, if the ledger would accept it.
+    async fn replace(
+        &self,
+        changes: &mut Changes,
+        key: Key,
+        known: Option<Document>,
+        data: String,
+    ) -> Result<Document, StoreError> {
+        self.stored.check(&key, &data).await?;
+        let document = Document {
+            id: key.place().1.to_owned(),
+            version: known.map_or(0, |known| known.version) + 1,
+            data,
+        };
+        self.write(changes, key, Some(document.clone()))?;
+        Ok(document)
+    }
+}
+
+#[async_trait]
+impl StateStore for Overlay {
+    async fn get(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+    ) -> Result<Option<Document>, StoreError> {
+        let (key, changes) = (
+            Key::document(namespace, collection, id),
+            self.changes.lock().await,
+        );
+        self.read(&changes, &key).await
+    }
+
+    async fn put(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        data: String,
+        if_version: Option<u64>,
+        _: Option<Duration>,
+    ) -> Result<Document, StoreError> {
+        let key = Key::document(namespace, collection, id);
+        let mut changes = self.changes.lock().await;
+        let known = self.read(&changes, &key).await?;
+        let version = known.as_ref().map_or(0, |known| known.version);
+        if let Some(wanted) = if_version.filter(|wanted| *wanted != version) {
+            let message = format!("{collection}/{id} is at version {version}, not {wanted}");
+            return Err(StoreError::new("conflict", message));
+        }
+        self.replace(&mut changes, key, known, data).await
+    }
+
+    async fn increment(
+        &self,
+        namespace: &str,
+        collection: &str,
+        id: &str,
+        increment: &Increment,
+    ) -> Result<i64, StoreError> {
+        let key = Key::document(namespace, collection, id);
+        let mut changes = self.changes.lock().await;
+        let known = self.read(&changes, &key).await?;
+        let applied = increment.apply(known.as_ref().map(|known| &*known.data));
+        let (data, value) = applied.map_err(|error| StoreError::invalid(&[error]))?;
+        self.replace(&mut changes, key, known, data.to_string())
+            .await?;
+        Ok(value)
+    }
+
+    async fn delete(&self, namespace: &str, collection: &str, id: &str) -> Result<(), StoreError> {
+        let key = Key::document(namespace, collection, id);
+        let mut changes = self.changes.lock().await;
+        match self.read(&changes, &key).await? {
+            Some(_) => self.write(&mut changes, key, None),
+            None => Ok(()),
+        }
+    }
+
+    async fn list(
+        &self,
+        namespace: &str,
+        collection: &str,
+        query: Query,
+    ) -> Result<Page, StoreError> {
+        let stored = self.stored.list(namespace, collection, query.clone());
+        let Page { items, mut next } = stored.await?;
+        let mut all: BTreeMap<_, _> = items.into_iter().map(|d| (d.id.clone(), d)).collect();
+        for (key, change) in self.changes.lock().await.iter() {
+            let (its_collection, id) = key.place();
+            let in_page = key.namespace == namespace
+                && its_collection == collection
+                && id.starts_with(&query.prefix)
+                && query.cursor.as_deref().is_none_or(|after| id > after)
+                && next.as_deref().is_none_or(|last| id <= last);
+            match change {
+                Some(document) if in_page => drop(all.insert(id.to_owned(), document.clone())),
+                None if in_page => drop(all.remove(id)),
+                _ => {}
+            }
+        }
+        let mut items: Vec<_> = all.into_values().collect();
+        if items.len() > query.limit {
+            items.truncate(query.limit);
+            next = items.last().map(|last| last.id.clone());
+        }
+        Ok(Page { items, next })
+    }
+
+    async fn is_public(&self, namespace: &str, collection: &str) -> bool {
+        self.stored.is_public(namespace, collection).await
+    }
+
+    async fn catch_up(&self) -> Result<(), StoreError> {
+        self.stored.catch_up().await
+    }
+}
