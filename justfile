@@ -76,6 +76,13 @@ soak MINUTES="60":
         --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
     DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
+# Make the images of docs/dashboard.md, in five minutes
+screenshots:
+    [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
+    [ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    export DGATE_BIN=$(realpath "${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate}") && cd tests/node && \
+        node_modules/.bin/esbuild screenshots.ts --log-level=warning | node --input-type=module
+
 # Build the packages in target/dist: tarballs, a .deb, the files of a container image, the Helm chart, and checksums
 dist:
     binary=$(dgate/dist/optimize) && static=$(dgate/dist/static) && dgate/dist/pack "$binary" target/dist "$static"
@@ -179,7 +186,7 @@ install:
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
-# Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches and of monitoring
+# Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring and of the dashboard
 [group('verify')]
 node:
     @just binary
@@ -187,7 +194,9 @@ node:
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
         dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
-        examples/monitoring tests/kubernetes tests/soak
+        dgate/src/admin/dashboard/page examples/monitoring tests/kubernetes tests/soak tests/node/*.ts
+    tests/node/node_modules/.bin/tsc -p dgate/src/admin/dashboard/page
+    tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
     tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules

@@ -54,39 +54,47 @@ pub(super) fn allowed(
     req: Request,
 ) -> Result<Request, Refusal> {
     let policy = shared.policy.load();
-    let allow: &[IpNet] = &policy.config.allow;
-    let is_listed = |net: &IpNet| net.contains(&peer.ip().to_canonical());
     // Load balancers may have any address, and public endpoints return nothing about the configuration.
-    if access != Access::Public && !allow.is_empty() && !allow.iter().any(is_listed) {
-        let detail = "this address is not in admin.allow";
-        return Err(Refusal::new(StatusCode::FORBIDDEN, "forbidden", detail));
+    if access != Access::Public {
+        listed(&policy.config, peer)?;
     }
-    let open = policy.auth.is_none();
-    let of_page = match open {
-        true => {
-            req.headers().contains_key(header::ORIGIN)
-                || is_of_another_site(req.headers())
-                || !host_is_local(&req)
+    let (headers, public) = (req.headers(), policy.config.public_url.as_deref());
+    if policy.auth.is_none() {
+        known_host(headers, public)?;
+        // `X-Forwarded-Host` and `Sec-Fetch-Site` cannot vouch for an origin here: a page can reach a local proxy by
+        // DNS rebinding.
+        let is_foreign = !has_origin_among(headers, &[header::HOST], public);
+        if is_foreign || is_of_another_site(headers, public) {
+            return Err(cross_origin(
+                "without admin.auth, the Admin API rejects requests from web pages other than its dashboard: the \
+                 Origin of the request differs from its Host. Behind a proxy, set admin.public_url",
+            ));
         }
+    } else if audit::is_write(req.method()) && is_of_another_site(headers, public) {
         // A browser adds stored passwords to all requests. Reads are safe, because the page cannot see the response.
-        false => audit::is_write(req.method()) && is_of_another_site(req.headers()),
-    };
-    if of_page {
-        let detail = match open {
-            true => {
-                "the Admin API rejects requests from web pages: without admin.auth, a request must have no Origin, and \
-                 an IP address or localhost as Host"
-            }
-            false => {
-                "the Admin API rejects writes from web pages of other sites: the Origin of the request differs from its \
-                 Host, or its Sec-Fetch-Site names another site"
-            }
-        };
-        return Err(Refusal::new(StatusCode::FORBIDDEN, "cross_origin", detail));
+        return Err(cross_origin(
+            "the Admin API rejects writes from web pages of other sites: the Origin of the request differs from its \
+             Host, or its Sec-Fetch-Site names another site. Behind a proxy, set admin.public_url",
+        ));
     }
     let mut req = req.map(|body| patient(body, Some(BODY_TIMEOUT)));
     DefaultBodyLimit::max(policy.config.max_body.as_usize()).apply(&mut req);
     Ok(req)
+}
+
+/// Like [`allowed`] for the files of the dashboard. Other sites may link to them.
+#[cfg(feature = "js")]
+pub(super) fn may_load_dashboard(
+    shared: &Shared,
+    peer: SocketAddr,
+    headers: &HeaderMap,
+) -> Result<(), Refusal> {
+    let policy = shared.policy.load();
+    listed(&policy.config, peer)?;
+    match policy.auth.is_none() {
+        true => known_host(headers, policy.config.public_url.as_deref()),
+        false => Ok(()),
+    }
 }
 
 /// Authenticates a request unless its endpoint is public, and writes the audit log.
@@ -108,7 +116,7 @@ pub(super) async fn authenticated<F: Future<Output = Response>>(
             let (Denied::Unauthenticated(reason) | Denied::Unavailable(reason)) = denied;
             let (method, path) = (req.method(), req.uri().path());
             shared.refusals.note(peer, method, path, reason);
-            return auth.refuse(&denied);
+            return auth.refuse(&denied, req.headers());
         }
     };
     let mut write = (access == Access::Write).then(|| audit::Write {
@@ -129,34 +137,76 @@ pub(super) async fn authenticated<F: Future<Output = Response>>(
     response
 }
 
+fn listed(config: &AdminConfig, peer: SocketAddr) -> Result<(), Refusal> {
+    let is_listed = |net: &IpNet| net.contains(&peer.ip().to_canonical());
+    if config.allow.is_empty() || config.allow.iter().any(is_listed) {
+        return Ok(());
+    }
+    let detail = "this address is not in admin.allow";
+    Err(Refusal::new(StatusCode::FORBIDDEN, "forbidden", detail))
+}
+
+fn cross_origin(detail: &str) -> Refusal {
+    Refusal::new(StatusCode::FORBIDDEN, "cross_origin", detail)
+}
+
 /// Whether a browser sends the request for a page of another site. Browsers set `Sec-Fetch-Site`, except for plain HTTP
 /// to other machines. Writes always have an `Origin`. Command line tools and programs send neither.
-fn is_of_another_site(headers: &HeaderMap) -> bool {
+fn is_of_another_site(headers: &HeaderMap, public_url: Option<&str>) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         // `none` means that the user entered the URL or used a bookmark.
         return site != "same-origin" && site != "none";
     }
-    let Some(origin) = headers.get(header::ORIGIN) else {
-        return false;
-    };
-    let host = origin.as_bytes().splitn(2, |b| *b == b'/').nth(1);
-    let host = host.and_then(|rest| rest.strip_prefix(b"/"));
     // A proxy in front may have replaced `Host`. Pages cannot set `X-Forwarded-Host` without a CORS preflight.
     let own = [header::HOST, HeaderName::from_static("x-forwarded-host")];
-    let mut own = own.iter().filter_map(|name| headers.get(name));
-    !host.is_some_and(|host| own.any(|own| own.as_bytes().eq_ignore_ascii_case(host)))
+    !has_origin_among(headers, &own, public_url)
 }
 
-/// Whether `Host` is an IP address or `localhost`.
-fn host_is_local(req: &Request) -> bool {
-    let host = req.headers().get(header::HOST);
-    let Some(host) = host.and_then(|h| h.to_str().ok()) else {
+/// Whether `Origin` is absent, has the host of one of the headers `names`, or is that of the public URL.
+fn has_origin_among(headers: &HeaderMap, names: &[HeaderName], public_url: Option<&str>) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else {
         return true;
     };
+    let Some((scheme, host)) = origin.to_str().ok().and_then(|o| o.split_once("://")) else {
+        return false;
+    };
+    let is_host = |own: &str| own.eq_ignore_ascii_case(host);
+    let own = names.iter().filter_map(|name| headers.get(name));
+    own.filter_map(|own| own.to_str().ok()).any(is_host)
+        || (public_url.and_then(origin_of)).is_some_and(|own| own.0 == scheme && is_host(own.1))
+}
+
+/// The scheme and the host of a URL. The host has its port unless that is the default, as in `Origin`.
+fn origin_of(url: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = url.split_once("://")?;
+    let host = rest.split('/').next()?;
+    let default = if scheme == "https" { ":443" } else { ":80" };
+    Some((scheme, host.strip_suffix(default).unwrap_or(host)))
+}
+
+/// Requires a `Host` that DNS rebinding cannot produce: an IP address, `localhost`, or the host of the public URL.
+fn known_host(headers: &HeaderMap, public_url: Option<&str>) -> Result<(), Refusal> {
+    let Some(host) = headers.get(header::HOST).and_then(|h| h.to_str().ok()) else {
+        return Ok(());
+    };
+    let name = without_port(host);
+    let public = public_url.and_then(origin_of);
+    if name.eq_ignore_ascii_case("localhost")
+        || name.parse::<std::net::IpAddr>().is_ok()
+        || public.is_some_and(|(_, public)| without_port(public).eq_ignore_ascii_case(name))
+    {
+        return Ok(());
+    }
+    Err(cross_origin(
+        "without admin.auth, the Admin API needs an IP address or localhost as Host. Behind a proxy, set \
+         admin.public_url",
+    ))
+}
+
+fn without_port(host: &str) -> &str {
     let bare = match host.rsplit_once(':') {
         Some((bare, port)) if port.bytes().all(|b| b.is_ascii_digit()) => bare,
         _ => host,
     };
-    let bare = bare.trim_start_matches('[').trim_end_matches(']');
-    bare.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok()
+    bare.trim_start_matches('[').trim_end_matches(']')
 }

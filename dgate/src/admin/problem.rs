@@ -84,7 +84,8 @@ impl Refusal {
         self
     }
 
-    fn with(mut self, name: &'static str, value: Json) -> Self {
+    /// Adds a field to the document.
+    pub(super) fn with(mut self, name: &'static str, value: Json) -> Self {
         self.more = Some((name, value));
         self
     }

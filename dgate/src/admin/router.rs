@@ -1,5 +1,6 @@
 //! Builds the router from the [table of endpoints](super::endpoints). Each request passes the access rules, the
-//! authentication and [`guard`], in this order, also if its path or its method is unknown.
+//! authentication and [`guard`], in this order, also if its path or its method is unknown. The files of the
+//! dashboard have no data, so they need no authentication.
 
 use super::blocking::caught_up;
 use super::endpoint::{Access, Handler, Operation, Rules};
@@ -28,6 +29,18 @@ pub(super) fn router(shared: Shared) -> Router {
               ConnectInfo(peer): ConnectInfo<SocketAddr>,
               req: Request| serve(shared, peer, rules, handler, req)
     };
+    // For unknown endpoints and those of plugins, the method says whether a request is a write.
+    let by_method = |rules: Rules, handler: Handler| {
+        move |State(shared): State<Shared>,
+              ConnectInfo(peer): ConnectInfo<SocketAddr>,
+              req: Request| {
+            let access = match rules.access {
+                Access::Read if audit::is_write(req.method()) => Access::Write,
+                access => access,
+            };
+            serve(shared, peer, Rules { access, ..rules }, handler, req)
+        }
+    };
     let wrong_method: Handler = |_, _, _| {
         let detail = "the endpoint does not support this method";
         let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", detail);
@@ -44,17 +57,23 @@ pub(super) fn router(shared: Shared) -> Router {
             Access::Public => Access::Public,
             Access::Read | Access::Write => Access::Read,
         };
-        let others = serving(Rules { access, ..rules }, wrong_method);
+        let others = by_method(Rules { access, ..rules }, wrong_method);
         for path in paths(&operation) {
             let route = routes.remove(&path);
             let route = route.unwrap_or_else(|| match operation.any_method {
-                true => any(serving(rules, handler)),
+                true => any(by_method(rules, handler)),
                 false => MethodRouter::new().fallback(others),
             });
             routes.insert(path, route.on(method, serving(rules, handler)));
         }
     }
-    let router = Router::new().fallback(serving(Rules::new(Access::Read), unknown));
+    #[cfg(feature = "js")]
+    for path in super::dashboard::PATHS {
+        let others = by_method(Rules::new(Access::Read), wrong_method);
+        let route = axum::routing::get(dashboard).fallback(others);
+        routes.insert(path.to_owned(), route);
+    }
+    let router = Router::new().fallback(by_method(Rules::new(Access::Read), unknown));
     (routes.into_iter())
         .fold(router, |router, (path, route)| router.route(&path, route))
         .with_state(shared)
@@ -74,14 +93,10 @@ fn paths(operation: &Operation) -> Vec<String> {
 async fn serve(
     shared: Shared,
     peer: SocketAddr,
-    mut rules: Rules,
+    rules: Rules,
     handler: Handler,
     req: Request,
 ) -> Response {
-    // For unknown endpoints and those of plugins, the method says whether a request is a write.
-    if rules.access == Access::Read && audit::is_write(req.method()) {
-        rules.access = Access::Write;
-    }
     let req = match access::allowed(&shared, peer, rules.access, req) {
         Ok(req) => req,
         Err(refusal) => return refusal.into_response(),
@@ -100,6 +115,16 @@ async fn serve(
     let response = access::authenticated(&shared, peer, rules.access, dry_run, req, next).await;
     poll(response.status());
     response
+}
+
+#[cfg(feature = "js")]
+async fn dashboard(
+    State(shared): State<Shared>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    head: http::request::Parts,
+) -> super::call::Answer {
+    access::may_load_dashboard(&shared, peer, &head.headers)?;
+    super::dashboard::file(head.uri.path(), &head.headers).await
 }
 
 /// Rejects invalid writes and large bodies, and adds the revision to all responses.

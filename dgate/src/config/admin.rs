@@ -19,6 +19,13 @@ pub struct AdminConfig {
     /// Further address that serves only `/healthz`, `/readyz` and `/metrics`, without authentication and TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status_listen: Option<ListenAddr>,
+    /// URL of the dashboard behind a proxy, such as `https://ops.example.com/dgate/`. Its host and origin are accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend(
+        "pattern" = r"^https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[^\s?#]*)?$",
+        "x-expect" = "an http:// or https:// URL without a user name or query"
+    ))]
+    pub public_url: Option<String>,
     /// Authentication method.
     pub auth: AdminAuth,
     /// Networks that can use it. Empty: all.
@@ -38,6 +45,7 @@ impl Default for AdminConfig {
         Self {
             listen: Limit::Of(ListenAddr::loopback(9080)),
             status_listen: None,
+            public_url: None,
             auth: AdminAuth::default(),
             allow: Vec::new(),
             watch_only: false,

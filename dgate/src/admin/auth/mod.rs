@@ -79,24 +79,33 @@ impl Auth {
     }
 
     /// The response to a rejected request.
-    pub(super) fn refuse(&self, denied: &Denied) -> Response {
+    pub(super) fn refuse(&self, denied: &Denied, headers: &HeaderMap) -> Response {
         match denied {
             Denied::Unauthenticated(_) => {
-                let (challenge, detail) = match self {
+                let asker = headers.get("x-requested-with");
+                let (method, challenge, detail) = match self {
                     Self::Basic(_) => (
-                        r#"Basic realm="DGate Admin API", charset="UTF-8""#,
+                        "basic",
+                        match asker.is_some_and(|asker| asker == "dgate-dashboard") {
+                            // With `Basic`, the browser would cover the login of the dashboard with its own.
+                            true => r#"Form realm="DGate Admin API""#,
+                            false => r#"Basic realm="DGate Admin API", charset="UTF-8""#,
+                        },
                         "the username or password is missing or wrong (Authorization: Basic)",
                     ),
                     Self::None | Self::Key(_) => (
+                        "key",
                         r#"Bearer realm="DGate Admin API""#,
                         "the key is missing or wrong (X-DGate-Key, or Authorization: Bearer)",
                     ),
                     Self::Jwt(_) => (
+                        "jwt",
                         r#"Bearer realm="DGate Admin API""#,
                         "the token is missing, or not valid now (Authorization: Bearer)",
                     ),
                 };
                 let refusal = Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", detail);
+                let refusal = refusal.with("auth", method.into());
                 ([(header::WWW_AUTHENTICATE, challenge)], refusal).into_response()
             }
             Denied::Unavailable(why) => {

@@ -10,11 +10,12 @@ use crate::control::pipeline::{Files, Outcome};
 use crate::control::{AllFigures, ChangeSet, Control, Rejection};
 use crate::ledger::rollouts::Action;
 use crate::resource::rollout::{Rollout, Settings};
-use crate::resource::{Bundle, Kind, read_bundle};
+use crate::resource::{Bundle, Key, Kind, read_bundle};
 use axum::Json;
 use axum::response::IntoResponse;
 use http::{StatusCode, header};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) async fn start(call: Call) -> Answer {
@@ -137,6 +138,27 @@ pub(super) async fn get(call: Call) -> Answer {
     let read = move || {
         let figures = control.figures();
         find(&control, id).map(|rollout| figures.report(&rollout))
+    };
+    Ok(Json(off_the_runtime(read).await?).into_response())
+}
+
+/// The resources of a rollout in both versions, without sensitive fields.
+pub(super) async fn changes(call: Call) -> Answer {
+    let (control, id) = (call.control(), id(&call)?);
+    let read = move || -> Answer<serde_json::Value> {
+        let (rollout, live) = (find(&control, id)?, control.state());
+        if !rollout.is_active() {
+            let detail = format!("rollout {id} has ended, and its candidate is no longer stored");
+            return Err(Refusal::conflict("rollout_ended", detail));
+        }
+        let candidate = rollout.candidate.0.iter();
+        let candidate: BTreeMap<_, _> = candidate.map(|spec| (spec.key(), spec)).collect();
+        let both = |key: Key| {
+            let before = live.get(&key).map(|stored| stored.spec.to_json());
+            let after = candidate.get(&key).map(|spec| spec.to_json());
+            json!({"kind": key.kind.singular(), "key": key.path(), "before": before, "after": after})
+        };
+        Ok(json!({"changes": rollout.keys().map(both).collect::<Vec<_>>()}))
     };
     Ok(Json(off_the_runtime(read).await?).into_response())
 }

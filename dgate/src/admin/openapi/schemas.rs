@@ -122,6 +122,7 @@ fn answers() -> Value {
                 }},
                 "referrers": {"type": "array", "items": {"type": "object"}},
                 "current_revision": number(),
+                "auth": {"type": "string", "enum": ["key", "basic", "jwt"]},
             },
         },
     })

@@ -1,0 +1,50 @@
+//! The table of the dashboard's files, which are in the folder `page`. `tests/node/dashboard.test.js` checks that it is
+//! complete.
+
+macro_rules! files {
+    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("page/", $name))),)*] };
+}
+
+/// The file at `/`.
+pub(super) const PAGE: &str = "index.html";
+
+/// Names with their sources.
+pub(super) const FILES: &[(&str, &str)] = files![
+    "api.ts",
+    "dom.ts",
+    "editor/code.ts",
+    "editor/diff.ts",
+    "editor/draft.ts",
+    "editor/editor.css",
+    "editor/highlight.ts",
+    "editor/review.ts",
+    "editor/stored.ts",
+    "editor/yaml.ts",
+    "explain/result.ts",
+    "explain/view.ts",
+    "format.ts",
+    "icon.svg",
+    "index.html",
+    "login.ts",
+    "logs/lines.ts",
+    "logs/request.ts",
+    "logs/view.ts",
+    "main.ts",
+    "modules/try.ts",
+    "modules/view.ts",
+    "overview/chart.ts",
+    "overview/status.ts",
+    "overview/view.ts",
+    "overview/welcome.ts",
+    "resources/edit.ts",
+    "resources/list.ts",
+    "resources/view.ts",
+    "revisions/changes.ts",
+    "revisions/view.ts",
+    "rollouts/figures.ts",
+    "rollouts/view.ts",
+    "router.ts",
+    "style.css",
+    "ui.ts",
+    "views.css",
+];

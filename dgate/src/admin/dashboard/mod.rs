@@ -1,0 +1,144 @@
+//! Serves the dashboard: its page at `/`, and the [files] of the page below `/dashboard/{build}/`.
+//!
+//! `build` is a hash of all sources, so browsers keep the files for good, and an upgrade never mixes old and new ones.
+//! A file is compiled and compressed at its first request. Until then, the dashboard takes neither memory nor time.
+
+mod files;
+
+use super::blocking::off_the_runtime;
+use super::call::Answer;
+use super::problem::Refusal;
+use crate::config::AdminConfig;
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use dgate_typescript::{Language, transpile};
+use files::{FILES, PAGE};
+use flate2::{Compression, write::GzEncoder};
+use http::{HeaderMap, HeaderValue, header};
+use sha2::{Digest, Sha256};
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{LazyLock, OnceLock};
+
+/// The routes of the dashboard.
+pub(super) const PATHS: [&str; 2] = ["/", "/dashboard/{*file}"];
+
+/// The page runs only its own files, talks only to its own origin, cannot turn text into markup, and cannot be framed.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+static BUILD: LazyLock<String> = LazyLock::new(|| {
+    // The version stands for the compiler.
+    let mut hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
+    for (name, source) in FILES {
+        hash.update(name);
+        hash.update(source);
+    }
+    data_encoding::HEXLOWER.encode(&hash.finalize()[..8])
+});
+
+/// In the order of [`FILES`].
+static PREPARED: [OnceLock<Result<Prepared, String>>; FILES.len()] =
+    [const { OnceLock::new() }; FILES.len()];
+
+struct Prepared {
+    plain: Bytes,
+    gzip: Bytes,
+}
+
+/// Logs where a browser finds the dashboard.
+pub(super) fn announce(config: &AdminConfig, mut address: SocketAddr) {
+    match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    let scheme = if config.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    let url = (config.public_url.clone()).unwrap_or_else(|| format!("{scheme}://{address}/"));
+    tracing::info!(%url, "dashboard is available");
+}
+
+/// The response to a `GET` of one of the [`PATHS`].
+pub(super) async fn file(path: &str, headers: &HeaderMap) -> Answer {
+    let (name, caching) = match path.strip_prefix("/dashboard/") {
+        None => (Some(PAGE), "no-cache"),
+        Some(below) => (
+            (below.strip_prefix(BUILD.as_str()))
+                .and_then(|name| name.strip_prefix('/'))
+                .filter(|name| *name != PAGE),
+            "max-age=31536000, immutable",
+        ),
+    };
+    let Some(at) = FILES.iter().position(|file| Some(file.0) == name) else {
+        let detail = "the dashboard of this release has no such file: open its page at `/` again";
+        // During an upgrade of a cluster, another node may have it.
+        let uncached = [(header::CACHE_CONTROL, "no-store")];
+        return Ok((uncached, Refusal::not_found(detail)).into_response());
+    };
+    let (name, source) = FILES[at];
+    let once = move || Ok::<_, Refusal>(PREPARED[at].get_or_init(|| prepare(name, source)));
+    let prepared = match PREPARED[at].get() {
+        Some(prepared) => prepared,
+        None => off_the_runtime(once).await?,
+    };
+    let prepared = prepared.as_ref().map_err(Refusal::internal)?;
+    let fields = [
+        (header::CONTENT_TYPE, media_type(name)),
+        (header::CACHE_CONTROL, caching),
+        (header::VARY, "accept-encoding"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+    ];
+    Ok(match accepts_gzip(headers) {
+        true => {
+            let coding = [(header::CONTENT_ENCODING, "gzip")];
+            (fields, coding, prepared.gzip.clone()).into_response()
+        }
+        false => (fields, prepared.plain.clone()).into_response(),
+    })
+}
+
+fn prepare(name: &str, source: &'static str) -> Result<Prepared, String> {
+    let plain = if name.ends_with(".ts") {
+        let module = transpile(name, source, Language::TypeScript).map_err(|errors| {
+            let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+            format!("cannot compile `{name}`: {}", errors.join("; "))
+        })?;
+        Bytes::from(module.code)
+    } else if name == PAGE {
+        Bytes::from(source.replace("/BUILD/", &format!("/{}/", *BUILD)))
+    } else {
+        Bytes::from_static(source.as_bytes())
+    };
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let gzip = (encoder.write_all(&plain))
+        .and_then(|()| encoder.finish())
+        .map_err(|error| format!("cannot compress `{name}`: {error}"))?;
+    let gzip = gzip.into();
+    Ok(Prepared { plain, gzip })
+}
+
+fn media_type(name: &str) -> &'static str {
+    match name.rsplit('.').next() {
+        Some("ts") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/html; charset=utf-8",
+    }
+}
+
+/// Whether `Accept-Encoding` names gzip with a weight above 0.
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(header::ACCEPT_ENCODING).iter();
+    let lines = lines.map(HeaderValue::to_str).filter_map(Result::ok);
+    lines.flat_map(|line| line.split(',')).any(|item| {
+        let (coding, weight) = item.split_once(';').unwrap_or((item, "q=1"));
+        let weight = weight.split_once('=').map(|(_, q)| q.trim().parse::<f32>());
+        coding.trim().eq_ignore_ascii_case("gzip") && matches!(weight, Some(Ok(q)) if q > 0.0)
+    })
+}

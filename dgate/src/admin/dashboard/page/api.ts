@@ -1,0 +1,237 @@
+// The client of the Admin API. It hides two things from the views: a login that expires, and a gateway that restarts.
+
+import { setClock } from "./format.ts";
+
+export type Query = Record<string, string | number | boolean | null | undefined>;
+export type Auth = "none" | "key" | "basic" | "jwt";
+
+export interface Problem {
+  status: number;
+  code: string;
+  detail: string;
+  errors?: { pointer: string; detail: string; line?: number; column?: number }[];
+  [more: string]: unknown;
+}
+
+export class ApiError extends Error {
+  readonly status: number;
+  readonly code: string;
+  readonly problem: Problem;
+
+  constructor(problem: Problem) {
+    super(problem.detail);
+    this.status = problem.status;
+    this.code = problem.code;
+    this.problem = problem;
+  }
+}
+
+export interface Options {
+  query?: Query;
+  json?: unknown;
+  /** A text, with its media type in `type`. */
+  body?: string;
+  type?: string;
+  headers?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+export interface Reply<T> {
+  status: number;
+  headers: Headers;
+  etag: string | undefined;
+  data: T;
+}
+
+export interface Page<T> {
+  items: T[];
+  next: string | null;
+  revision: number;
+}
+
+export const session = { name: "", auth: "none" as Auth, canWrite: false, version: "" };
+
+/** What the client needs of the page around the views. */
+export const shell = {
+  /** Resolves when the person has logged in. */
+  logIn: async (_auth: Auth): Promise<void> => {},
+  /** Shows why the data is not current, or nothing. */
+  trouble: (_text?: string): void => {},
+  sessionChanged: (): void => {},
+};
+
+/** The address of the Admin API, with the path prefix of a proxy. */
+export const address = new URL(".", location.href);
+
+// Gateways behind one proxy share an origin, but not their credentials.
+const STORED = `dgate.authorization ${address.pathname}`;
+let authorization = stored((storage) => storage.getItem(STORED));
+let loggingIn: Promise<void> | undefined;
+let unreachable = false;
+
+/** Browsers that block cookies throw here. The login then lasts until the page is reloaded. */
+function stored<T>(use: (storage: Storage) => T): T | null {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
+}
+
+export const path = (...segments: (string | number)[]) => segments.map(encodeURIComponent).join("/");
+
+export const isAbort = (error: unknown) => error instanceof DOMException && error.name === "AbortError";
+
+/** `?a=1`, without empty values. */
+export function search(query: Query = {}): string {
+  const given = Object.entries(query).filter(([, value]) => value != null && value !== "");
+  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+}
+
+export async function request<T>(method: string, path: string, options: Options = {}): Promise<Reply<T>> {
+  for (let attempt = 0; ; attempt++) {
+    const used = authorization;
+    try {
+      const reply = await send<T>(method, path, options, used);
+      if (unreachable) {
+        unreachable = false;
+        shell.trouble();
+        // The gateway may have restarted with other settings.
+        identify().catch(() => {});
+      }
+      return reply;
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      if (error.code === "unauthorized") {
+        if (used !== authorization) continue;
+        loggingIn ??= shell.logIn(error.problem.auth as Auth).finally(() => {
+          loggingIn = undefined;
+        });
+        await loggingIn;
+      } else if (error.code === "unreachable" && method === "GET") {
+        unreachable = true;
+        shell.trouble(error.status === 401 ? error.message : "The gateway does not respond. Reconnecting…");
+        await pause(Math.min(250 * 2 ** attempt, 3000), options.signal);
+      } else {
+        if (error.code === "watch_only") identify().catch(() => {});
+        throw error;
+      }
+    }
+  }
+}
+
+async function send<T>(method: string, path: string, options: Options, credentials: string | null): Promise<Reply<T>> {
+  // With this header, a 401 does not open the password prompt of the browser.
+  const headers = new Headers({ "x-requested-with": "dgate-dashboard", ...options.headers });
+  // A key has its own header, which leaves `Authorization` to a proxy in front.
+  if (credentials) headers.set(credentials.includes(" ") ? "authorization" : "x-dgate-key", credentials);
+  const body = options.json === undefined ? options.body : JSON.stringify(options.json);
+  if (body !== undefined) headers.set("content-type", options.type ?? "application/json");
+  const url = new URL(`api/v1/${path}${search(options.query)}`, address);
+  // `fetch` rejects a URL with a password, which the address of the page can have.
+  url.username = url.password = "";
+  const signals = [options.signal, method === "GET" && AbortSignal.timeout(15_000)].filter((one) => !!one);
+  const lost = () => {
+    options.signal?.throwIfAborted();
+    const detail = "the gateway does not respond; if this was a change, check whether it was applied";
+    throw new ApiError({ status: 0, code: "unreachable", detail });
+  };
+  const signal = AbortSignal.any(signals);
+  const response = await fetch(url, { method, headers, body, signal, cache: "no-store", redirect: "manual" }).catch(
+    lost,
+  );
+  if (response.type === "opaqueredirect") {
+    const detail =
+      "A proxy in front of the gateway asks for a login. Open the dashboard in a second tab, and come back.";
+    throw new ApiError({ status: 401, code: "unreachable", detail });
+  }
+  const text = await response.text().catch(lost);
+  const { status } = response;
+  const data = text && response.headers.get("content-type")?.includes("json") ? JSON.parse(text) : text;
+  if (status >= 400) {
+    if (data.code && data.detail) throw new ApiError({ ...data, status });
+    if (status >= 502 && status <= 504) lost();
+    throw new ApiError({ status, code: "proxy", detail: `a proxy in front of the gateway responded with ${status}` });
+  }
+  setClock(response.headers.get("date"));
+  // A proxy that compresses responses makes their tags weak, and `If-Match` accepts only strong ones.
+  const etag = response.headers.get("etag")?.replace(/^W\//, "");
+  return { status, headers: response.headers, etag, data };
+}
+
+export async function get<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T> {
+  return (await request<T>("GET", path, { query, signal })).data;
+}
+
+/** All pages of a list. */
+export async function list<T>(path: string, query?: Query, signal?: AbortSignal): Promise<T[]> {
+  const items: T[] = [];
+  let cursor: string | null = null;
+  do {
+    const page: Page<T> = await get(path, { limit: 1000, ...query, cursor }, signal);
+    items.push(...page.items);
+    cursor = page.next;
+  } while (cursor);
+  return items;
+}
+
+/** The part of the status that describes the session. */
+export interface Identity {
+  version: string;
+  caller: { name: string; auth: Auth; can_write: boolean };
+}
+
+export function adopt({ version, caller }: Identity): void {
+  Object.assign(session, { name: caller.name, auth: caller.auth, canWrite: caller.can_write, version });
+  shell.sessionChanged();
+}
+
+/** Fills `session`, after a login if one is needed. */
+export async function identify(): Promise<void> {
+  adopt(await get("status"));
+}
+
+/** Checks a key or a value of `Authorization`, and keeps it for this tab. */
+export async function logIn(credentials: string): Promise<void> {
+  const { data } = await send<Identity>("GET", "status", {}, credentials);
+  authorization = credentials;
+  stored((storage) => storage.setItem(STORED, credentials));
+  adopt(data);
+}
+
+export const hasCredentials = () => authorization !== null;
+
+export function logOut(): void {
+  stored((storage) => storage.removeItem(STORED));
+  location.reload();
+}
+
+/** Waits for some time, and then until the tab is visible. */
+async function pause(milliseconds: number, signal?: AbortSignal): Promise<void> {
+  await new Promise((resolve) => setTimeout(resolve, milliseconds));
+  while (document.hidden && !signal?.aborted) {
+    await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+  }
+  signal?.throwIfAborted();
+}
+
+/** Runs `work`, and resolves. It then repeats while the tab is visible, with a pause, so runs never overlap. */
+export async function poll(signal: AbortSignal, milliseconds: number, work: () => Promise<unknown>): Promise<void> {
+  await work();
+  void (async () => {
+    let failed = false;
+    while (!signal.aborted) {
+      try {
+        await pause(milliseconds, signal);
+        await work();
+        if (failed) shell.trouble();
+        failed = false;
+      } catch (error) {
+        if (isAbort(error)) break;
+        failed = true;
+        shell.trouble(`This view is out of date: ${(error as Error).message}`);
+      }
+    }
+    if (failed) shell.trouble();
+  })();
+}

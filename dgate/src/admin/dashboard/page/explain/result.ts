@@ -1,0 +1,160 @@
+// An explanation, as the steps of a request in the gateway.
+
+import { type Child, h } from "../dom.ts";
+import { count } from "../format.ts";
+import { href, resourceHref } from "../router.ts";
+import { badge, facts, panel, prose, sentence, statusBadge, table } from "../ui.ts";
+
+interface Layer {
+  name: string;
+  origin: string;
+  hooks: string[];
+}
+
+interface Service {
+  name: string;
+  load_balancer: string;
+  breaker?: string;
+  fallback?: string;
+  endpoints: { url: string; weight: number; health?: string; breaker?: string; upstream_url?: string }[];
+  endpoints_omitted: number;
+  timeouts: Record<string, string>;
+  retries: { attempts: number; detail?: string };
+}
+
+export interface Explanation {
+  revision: number;
+  outcome: string;
+  summary: string;
+  response?: { status: number; code?: string; detail?: string; reason?: string; headers?: Record<string, string> };
+  request: { method: string; scheme: string; host: string; path: string; normalized_path?: string; client_ip: string };
+  domain?: { name: string; pattern: string };
+  namespace?: string;
+  route?: { name: string; path: string; host?: string; methods: string[]; params: Record<string, string> };
+  other_routes: { namespace: string; name: string; path: string; reason: string; detail: string }[];
+  other_routes_omitted: number;
+  plugins: Layer[];
+  modules: Layer[];
+  service?: Service;
+  max_body?: string;
+  rollout?: { id: number; version: string; detail: string };
+  notes: string[];
+}
+
+const code = (text: string) => h("code", {}, text);
+const muted = (...text: Child[]) => h("span", { class: "muted" }, text);
+const more = (omitted: number) => omitted > 0 && h("p", { class: "muted" }, `and ${count(omitted)} more`);
+const link = (kind: string, namespace: string | undefined, name: string) =>
+  h("a", { href: resourceHref(kind, `${namespace}/${name}`) }, name);
+
+function state(name: string | undefined, subject = ""): Child {
+  const tone = name === "healthy" || name === "closed" ? "good" : name === "half_open" ? "warn" : "bad";
+  return name && badge(subject + name.replace("_", " "), tone);
+}
+
+function service(namespace: string | undefined, one: Service): Child {
+  const endpoints = one.endpoints.map(({ url, upstream_url, weight, health, breaker }) =>
+    h(
+      "div",
+      { class: "row" },
+      code(upstream_url ?? url),
+      weight !== 1 && muted(`weight ${weight}`),
+      state(health),
+      state(breaker, "circuit "),
+    ),
+  );
+  const { attempts, detail } = one.retries;
+  const limits = facts([
+    ...Object.entries(one.timeouts).map(([name, value]) => [sentence(`${name} timeout`), value] as const),
+    ["Retries", attempts ? [`${attempts} `, detail && muted(prose(detail))] : "none"],
+    ["Fallback", one.fallback && link("service", namespace, one.fallback)],
+  ]);
+  const name = [link("service", namespace, one.name), muted(one.load_balancer), state(one.breaker, "circuit ")];
+  return [h("div", { class: "row" }, name), endpoints, more(one.endpoints_omitted), limits];
+}
+
+export function result(found: Explanation): Child {
+  const { request, domain, namespace, route, response, rollout } = found;
+  const row = (...parts: Child[]) => h("div", { class: "row" }, parts);
+  const stage = (name: string, content: Child) =>
+    content && h("li", {}, h("span", { class: "muted" }, name), h("div", {}, content));
+  const layer = (name: Child, { origin, hooks }: Layer) => row(name, badge(origin), muted(hooks.join(", ")));
+  const pairs = (all: Record<string, string> = {}, between = " = ") =>
+    Object.entries(all).map(([name, value]) => row(code(name + between + value)));
+  const normalized = request.normalized_path !== request.path && request.normalized_path;
+  const stages = [
+    stage("Request", [
+      row(
+        code(`${request.method} ${request.scheme}://${request.host}${request.path}`),
+        muted(`from ${request.client_ip}`),
+      ),
+      normalized && row(muted("matched as"), code(normalized)),
+    ]),
+    stage("Domain", domain ? row(link("domain", namespace, domain.name), code(domain.pattern)) : muted("none matches")),
+    stage("Namespace", namespace && h("a", { href: resourceHref("namespace", namespace) }, namespace)),
+    stage(
+      "Rollout",
+      rollout &&
+        row(
+          h("a", { href: href(["rollouts", rollout.id]) }, `Rollout ${rollout.id}`),
+          badge(rollout.version, "info"),
+          muted(prose(rollout.detail)),
+        ),
+    ),
+    stage(
+      "Route",
+      route && [
+        row(
+          link("route", namespace, route.name),
+          code(`${route.methods.join(", ")} ${route.host ?? ""}${route.path}`),
+          found.max_body && muted(`body limit ${found.max_body}`),
+        ),
+        pairs(route.params),
+      ],
+    ),
+    found.plugins.map((one) => stage("Plugin", layer(one.name, one))),
+    found.modules.map((one) => stage("Module", layer(link("module", namespace, one.name), one))),
+    stage("Service", found.service && service(namespace, found.service)),
+    stage(
+      "Response",
+      response && [
+        row(
+          statusBadge(response.status),
+          response.code && code(response.code),
+          h("span", {}, prose(response.detail ?? "")),
+        ),
+        response.reason && muted(prose(response.reason)),
+        pairs(response.headers, ": "),
+      ],
+    ),
+  ];
+  const others = found.other_routes.map((one) => [
+    [one.namespace !== namespace && muted(`${one.namespace}/`), link("route", one.namespace, one.name)],
+    code(one.path),
+    prose(one.detail),
+  ]);
+  const title = "Why other routes lost";
+  return [
+    h(
+      "p",
+      { class: `notice ${(response?.status ?? 0) >= 400 ? "warn" : "info"}`, role: "status" },
+      sentence(found.summary),
+    ),
+    panel(
+      ["Steps ", muted(`in revision ${found.revision}`)],
+      h("ol", { class: "way" }, stages),
+      found.notes.length > 0 &&
+        h(
+          "div",
+          { class: "body muted" },
+          found.notes.map((note) => h("p", {}, sentence(note))),
+        ),
+    ),
+    others.length > 0 &&
+      panel(
+        title,
+        table(title, ["Route", "Path", "Reason"], others),
+        found.other_routes_omitted > 0 && h("div", { class: "body" }, more(found.other_routes_omitted)),
+      ),
+  ];
+}

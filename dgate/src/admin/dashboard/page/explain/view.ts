@@ -1,0 +1,107 @@
+// The view Explain: what the gateway would do with a request, and a debug token to time a real one.
+
+import { isAbort, request } from "../api.ts";
+import { fill, h } from "../dom.ts";
+import { clock } from "../format.ts";
+import { href, type View } from "../router.ts";
+import { button, command, empty, field, heading, panel, problem, prose, select } from "../ui.ts";
+import { type Explanation, result } from "./result.ts";
+
+const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+
+/** A word for a POSIX shell. The URL can come from a client, through the log. */
+const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+
+function headersOf(text: string): [name: string, value: string][] {
+  const lines = text.split("\n").filter((line) => line.trim());
+  return lines.map((line) => {
+    const colon = line.indexOf(":");
+    if (colon < 1) throw new Error(`\`${line}\` is not a header. Write one \`name: value\` in each line.`);
+    return [line.slice(0, colon).trim().toLowerCase(), line.slice(colon + 1).trim()];
+  });
+}
+
+export async function show(view: View): Promise<void> {
+  const given = (name: string) => view.query.get(name) ?? "";
+  const plain = { spellcheck: "false", autocapitalize: "off", class: "mono" };
+  const method = select(METHODS, given("method") || "GET");
+  const url = h("input", { ...plain, required: true, value: given("url"), placeholder: "https://example.com/users/7" });
+  const client = h("input", { ...plain, value: given("client_ip"), placeholder: "127.0.0.1" });
+  const headers = h("textarea", { ...plain, rows: 1, placeholder: "name: value" });
+  const hint = empty("Enter a URL", "The gateway says what it would do, and sends no request.");
+  const output = h("div", { class: "stack" }, h("div", { class: "panel" }, hint));
+  const token = h("div", { class: "stack" });
+  let controller = new AbortController();
+
+  async function explain(): Promise<void> {
+    controller.abort();
+    controller = new AbortController();
+    const asked = { method: method.value, url: url.value.trim(), client_ip: client.value.trim() || undefined };
+    // Headers often have credentials, so they stay out of the URL and the history.
+    view.setQuery(asked);
+    try {
+      const all = new Map<string, string[]>();
+      for (const [name, value] of headersOf(headers.value)) all.set(name, [...(all.get(name) ?? []), value]);
+      const json = { ...asked, headers: Object.fromEntries(all) };
+      const signal = AbortSignal.any([view.signal, controller.signal]);
+      fill(output, result((await request<Explanation>("POST", "explain", { json, signal })).data));
+    } catch (error) {
+      if (!isAbort(error)) fill(output, problem(error));
+    }
+  }
+
+  async function createToken(): Promise<void> {
+    const lines = headersOf(headers.value).map(([name, value]) => `${name}: ${value}`);
+    const { data } = await request<{ token: string; header: string; expires: string }>("POST", "explain/token");
+    const id = `debug-${crypto.getRandomValues(new Uint32Array(1))[0]}`;
+    lines.push(`${data.header}: ${data.token}`, `x-request-id: ${id}`);
+    const target = url.value.trim().replace(/^(?=\/|$)/, "http://localhost:8080");
+    const how = method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${quoted(method.value)}`;
+    fill(
+      token,
+      command(`curl -ig${how}${lines.map((line) => ` -H ${quoted(line)}`).join("")} --url ${quoted(target)}`),
+      h(
+        "p",
+        {},
+        `The token is valid until ${clock(data.expires)}. Run the command, and then `,
+        h("a", { href: href(["logs"], { request: id }) }, "open its timing"),
+        ".",
+      ),
+    );
+  }
+
+  const onsubmit = (event: Event) => {
+    event.preventDefault();
+    return explain();
+  };
+  const about = "A request with a debug token gets `Server-Timing` for each plugin, module and attempt, and is logged.";
+  fill(
+    view.root,
+    heading("Explain"),
+    h(
+      "form",
+      { class: "question", onsubmit },
+      field("Method", method),
+      field("URL", url),
+      field("Headers", headers),
+      field("Client IP", client),
+      h("button", { class: "primary" }, "Explain"),
+    ),
+    output,
+    panel(
+      "Time a real request",
+      h(
+        "div",
+        { class: "body stack" },
+        h(
+          "div",
+          { class: "heading" },
+          h("p", { class: "muted" }, prose(about)),
+          button("Create a debug token", createToken),
+        ),
+        token,
+      ),
+    ),
+  );
+  if (url.value) await explain();
+}

@@ -1,0 +1,85 @@
+// Numbers and times as the page shows them. A missing value is a dash.
+
+import { h } from "./dom.ts";
+
+type Maybe = number | null | undefined;
+
+const NONE = "–";
+
+/** Three significant digits, without trailing zeros. */
+const short = (value: number) => String(Number(value.toPrecision(3)));
+const two = (value: number) => String(value).padStart(2, "0");
+
+export function count(value: Maybe): string {
+  return value == null ? NONE : String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ",");
+}
+
+export function plural(value: number, noun: string): string {
+  return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+}
+
+/** A rate, such as `0.25`, `12.5` or `1.2k`. */
+export function rate(value: Maybe): string {
+  if (value == null) return NONE;
+  if (value > 0 && value < 0.01) return "<0.01";
+  return value >= 999.5 ? `${short(value / 1000)}k` : short(Number(value.toFixed(2)));
+}
+
+/** A share from 0 to 1. Only none is 0%, and only all is 100%. */
+export function percent(share: Maybe): string {
+  if (share == null || Number.isNaN(share)) return NONE;
+  if (share > 0 && share < 0.001) return "<0.1%";
+  if (share > 0.999 && share < 1) return ">99.9%";
+  return `${Number((share * 100).toFixed(1))}%`;
+}
+
+/** A latency. */
+export function seconds(value: Maybe): string {
+  if (value == null) return NONE;
+  return value >= 0.9995 ? `${short(value)} s` : `${short(Number((value * 1000).toFixed(2)))} ms`;
+}
+
+/** A longer time in seconds, such as `4m 10s` or `3d 2h`. */
+export function span(total: number): string {
+  const s = Math.max(0, Math.round(total));
+  const pair = (large: number, unit: string, small: number, next: string) =>
+    `${Math.floor(large)}${unit}${small >= 1 ? ` ${Math.floor(small)}${next}` : ""}`;
+  if (s < 60) return `${s}s`;
+  if (s < 3600) return pair(s / 60, "m", s % 60, "s");
+  if (s < 86400) return pair(s / 3600, "h", (s % 3600) / 60, "m");
+  return pair(s / 86400, "d", (s % 86400) / 3600, "h");
+}
+
+let skew = 0;
+
+/** Notes the `Date` of a response. It has whole seconds, so a small difference means nothing. */
+export function setClock(date: string | null): void {
+  const difference = Date.parse(date ?? "") + 500 - Date.now();
+  if (Math.abs(difference - skew) > 3000) skew = difference;
+}
+
+/** The time of the gateway in milliseconds. The clock of the browser may be wrong. */
+export const now = () => Date.now() + skew;
+
+/** The local time of day. */
+export function clock(when: string | number): string {
+  const date = new Date(when);
+  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
+}
+
+export function day(when: string | number): string {
+  const date = new Date(when);
+  return `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`;
+}
+
+export function ago(when: string): string {
+  const passed = (now() - Date.parse(when)) / 1000;
+  return passed < 60 ? "just now" : `${span(passed).split(" ")[0]} ago`;
+}
+
+/** A local date and time, which stays true while the page is open. */
+export function time(when: string): HTMLTimeElement {
+  return h("time", { datetime: when, title: when }, `${day(when)} ${clock(when)}`);
+}
+
+export const milliseconds = (value: Maybe) => seconds(value == null ? value : value / 1000);

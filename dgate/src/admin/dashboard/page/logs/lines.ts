@@ -1,0 +1,66 @@
+// Lines of the log as rows of a table.
+
+import { type Child, h } from "../dom.ts";
+import { clock, milliseconds } from "../format.ts";
+import { href } from "../router.ts";
+import { badge, statusBadge } from "../ui.ts";
+
+export interface Line {
+  time: string;
+  level: string;
+  kind: "access" | "module" | "gateway";
+  message?: string;
+  exchange_id?: string;
+  namespace?: string;
+  route?: string;
+  module?: string;
+  status?: number;
+  latency_ms?: number;
+  [field: string]: string | number | boolean | null | undefined;
+}
+
+/** Fields that a row shows in a column, or only in the view of its request. */
+const PLACED = /^(time|level|kind|message|exchange_id|trace_id|span_id|namespace|route|module)$/;
+/** Fields of a failure that the access record of its request has too. */
+const REPEATED = /^(status|method|path|client|revision)$/;
+
+const precise = (time: string) => `${clock(time)}.${String(new Date(time).getMilliseconds()).padStart(3, "0")}`;
+
+function text(line: Line): Child {
+  if (line.kind === "access") {
+    const failure = line.error_kind && h("span", { class: "muted" }, ` ${line.error_kind}`);
+    return [
+      `${line.method ?? "–"} `,
+      h("span", { class: "muted" }, `${line.host ?? ""}`),
+      `${line.path ?? ""}`,
+      failure,
+    ];
+  }
+  const fields = Object.entries(line).filter(
+    ([name]) => !PLACED.test(name) && !(line.exchange_id && REPEATED.test(name)),
+  );
+  const rest = fields.map(([name, value]) => ` ${name}=${value}`).join("");
+  return [line.message || "(no message)", h("span", { class: "muted" }, rest)];
+}
+
+/** With `linked`, a line of a request opens that request. */
+export function row(line: Line, linked: boolean): HTMLElement {
+  const target = linked && line.exchange_id && href(["logs"], { request: line.exchange_id });
+  const tone = line.level === "error" ? "bad" : line.level === "warn" ? "warn" : undefined;
+  const source = line.module ?? line.route;
+  return h(
+    "tr",
+    {},
+    h("td", { class: "muted" }, h("time", { datetime: line.time, title: line.time }, precise(line.time))),
+    h("td", {}, line.kind === "access" && line.status ? statusBadge(line.status) : badge(line.level, tone)),
+    h("td", { class: "muted" }, source && `${line.namespace}/${source}`),
+    h("td", {}, target ? h("a", { href: target }, text(line)) : text(line)),
+    h("td", { class: "number muted" }, line.kind === "access" && milliseconds(line.latency_ms)),
+  );
+}
+
+export function lines(label: string, body: HTMLElement): HTMLElement {
+  const titles = ["Time", "Status", "Route or module", "Message", "Latency"];
+  const head = titles.map((title) => h("th", { scope: "col", class: title === "Latency" && "number" }, title));
+  return h("table", { class: "log", "aria-label": label }, h("thead", {}, h("tr", {}, head)), body);
+}

@@ -1,0 +1,114 @@
+// Everything that the log has about one request.
+
+import { get, type Page } from "../api.ts";
+import { type Child, fill, h, svg } from "../dom.ts";
+import { milliseconds, time } from "../format.ts";
+import { href, resourceHref, type View } from "../router.ts";
+import { empty, facts, heading, panel, statusBadge, table } from "../ui.ts";
+import { type Line, lines, row } from "./lines.ts";
+
+/** The fields of an access record with their labels. */
+const PARTS = {
+  Request: {
+    time: "Time",
+    host: "Host",
+    client: "Client",
+    consumer: "Consumer",
+    protocol: "Protocol",
+    user_agent: "User agent",
+    referer: "Referer",
+    request_bytes: "Body bytes",
+    exchange_id: "Request id",
+  },
+  Routing: {
+    namespace: "Namespace",
+    route: "Route",
+    service: "Service",
+    endpoint: "Endpoint",
+    attempt: "Attempts",
+    revision: "Revision",
+    rollout: "Rollout",
+    trace_id: "Trace",
+  },
+  Response: {
+    status: "Status",
+    error_kind: "Error",
+    error_detail: "Detail",
+    latency_ms: "Latency",
+    upstream_ms: "Last attempt",
+    bytes: "Body bytes",
+  },
+};
+
+/** The entries of a `Server-Timing` header, each with a bar for its part of the longest. */
+function timing(header: string): HTMLElement {
+  const entries = [...header.matchAll(/([\w-]+)(?:;desc="((?:[^"\\]|\\.)*)")?;dur=([\d.]+)/g)];
+  const longest = Math.max(...entries.map((entry) => Number(entry[3]))) || 1;
+  const rows = entries.map(([, name, description, duration]) => {
+    const bar = svg("rect", { class: "bars blue", height: 8, width: `${(100 * Number(duration)) / longest}%` });
+    return [
+      name,
+      description?.replace(/\\(.)/g, "$1"),
+      milliseconds(Number(duration)),
+      svg("svg", { width: "100%", height: 8, "aria-hidden": "true" }, bar),
+    ];
+  });
+  return panel("Timing", table("Timing", ["Step", "Detail", { title: "Time", number: true }, "Share"], rows));
+}
+
+function details(line: Line): HTMLElement {
+  const link = (target: string, text: Child) => h("a", { href: target }, text);
+  const value = (name: string, text: string): Child => {
+    if (name === "route" || name === "service") return link(resourceHref(name, `${line.namespace}/${text}`), text);
+    if ((name === "revision" && text !== "0") || name === "rollout") return link(href([`${name}s`, text]), text);
+    if (name === "trace_id" || name === "consumer") return link(href(["logs"], { [name]: text }), text);
+    if (name === "time") return time(text);
+    if (name === "attempt") return Number(text) + 1;
+    return name.endsWith("_ms") ? milliseconds(Number(text)) : text;
+  };
+  const parts = Object.entries(PARTS).map(([title, labels]) => {
+    const given = Object.entries(labels).filter(([name]) => line[name] !== undefined);
+    const list = facts(given.map(([name, label]) => [label, value(name, String(line[name]))]));
+    return given.length > 0 && panel(title, h("div", { class: "body" }, list));
+  });
+  return h("div", { class: "panels parts" }, parts);
+}
+
+/** The log has no scheme, so the listeners have to tell it. */
+async function explanation(line: Line, signal: AbortSignal): Promise<string> {
+  const status = await get<{ listeners: { role: string; address: string; tls: boolean }[] }>("status", {}, signal);
+  const proxies = status.listeners.filter(({ role }) => role === "proxy");
+  const port = /:\d+$/.exec(String(line.host))?.[0] ?? ":443";
+  const isTls = proxies.find(({ address }) => address.endsWith(port))?.tls ?? proxies.every(({ tls }) => tls);
+  const url = `${isTls ? "https" : "http"}://${line.host ?? "localhost"}${line.path}`;
+  // `log.client: network` logs a network.
+  return href(["explain"], { method: line.method, url, client_ip: String(line.client ?? "").split("/")[0] });
+}
+
+export async function showRequest(view: View, id: string): Promise<void> {
+  view.title("Request");
+  // A client can give all its requests one id.
+  const all = (await get<Page<Line>>("logs", { exchange_id: id, limit: 500 }, view.signal)).items;
+  const access = all.find(({ kind }) => kind === "access");
+  const request = access ?? all.find(({ method, path }) => method && path);
+  const explain = request?.path && (await explanation(request, view.signal));
+  const title = request?.path ? `${request.method} ${request.path}` : "Request";
+  const causes = all.filter((line) => line.error && /warn|error/.test(line.level)).slice(0, 3);
+  const rows = all.toReversed().map((line) => row(line, false));
+  fill(
+    view.root,
+    heading(
+      [request?.status && statusBadge(request.status), " ", title],
+      explain && h("a", { class: "button primary", href: explain }, "Explain this request"),
+    ),
+    causes.map(({ error }) => h("pre", { class: "notice bad cause" }, String(error))),
+    access && details(access),
+    !!access?.timing && timing(String(access.timing)),
+    panel(
+      "Lines",
+      rows.length
+        ? lines("Lines of the request", h("tbody", {}, rows))
+        : empty("This request is not in the log", "The gateway keeps only its newest lines, and each node its own."),
+    ),
+  );
+}

@@ -1,0 +1,53 @@
+// The page around the views: navigation, login and the state of the connection.
+
+import { hasCredentials, identify, logOut, session, shell } from "./api.ts";
+import { fill, h, update } from "./dom.ts";
+import { askForLogin } from "./login.ts";
+import { type Entry, href, route } from "./router.ts";
+import { badge, button, heading, problem } from "./ui.ts";
+
+const VIEWS = new Map<string, Entry>([
+  ["overview", { title: "Overview", load: () => import("./overview/view.ts") }],
+  ["resources", { title: "Resources", load: () => import("./resources/view.ts") }],
+  ["modules", { title: "Modules", load: () => import("./modules/view.ts") }],
+  ["logs", { title: "Logs", load: () => import("./logs/view.ts") }],
+  ["revisions", { title: "Revisions", load: () => import("./revisions/view.ts") }],
+  ["rollouts", { title: "Rollouts", load: () => import("./rollouts/view.ts") }],
+  ["explain", { title: "Explain", load: () => import("./explain/view.ts") }],
+]);
+
+const part = (id: string) => document.getElementById(id) as HTMLElement;
+const main = part("main");
+fill(main);
+const links = new Map([...VIEWS].map(([name, { title }]) => [name, h("a", { href: href([name]) }, title)]));
+fill(part("views"), [...links.values()]);
+part("skip").addEventListener("click", () => main.focus());
+
+shell.logIn = askForLogin;
+shell.trouble = (text) => {
+  if (part("trouble").textContent !== (text ?? "")) fill(part("trouble"), text);
+};
+let firstVersion: string | undefined;
+shell.sessionChanged = () => {
+  firstVersion ??= session.version;
+  update(
+    part("session"),
+    session.version !== firstVersion && button(`Reload for version ${session.version}`, () => location.reload()),
+    !session.canWrite && badge("Read-only"),
+    session.auth !== "none" && h("span", { class: "muted" }, session.name),
+    session.auth !== "none" && hasCredentials() && button("Log out", logOut),
+  );
+};
+
+try {
+  await identify();
+  route(main, VIEWS, (shown) => {
+    for (const [name, link] of links) link.ariaCurrent = name === shown ? "page" : null;
+  });
+  // A view that is loaded already still opens while the gateway restarts, and after an upgrade.
+  setTimeout(() => {
+    for (const view of VIEWS.values()) view.load().catch(() => {});
+  }, 1000);
+} catch (error) {
+  fill(main, h("div", { class: "stack" }, heading("No access"), problem(error)));
+}

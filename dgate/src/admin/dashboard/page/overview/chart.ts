@@ -1,0 +1,206 @@
+// A chart of values over time. Its legend shows the values under the pointer, or else the newest ones.
+
+import { fill, h, svg, update } from "../dom.ts";
+import { clock } from "../format.ts";
+import { go } from "../router.ts";
+
+export interface Series<P> {
+  name: string;
+  /** The class that gives it a colour. */
+  tone: string;
+  value(point: P): number | null;
+  href?: string;
+}
+
+export interface Chart<P> {
+  title: string;
+  /** Bars are stacked, the first series at the bottom. */
+  kind: "bars" | "lines";
+  series: Series<P>[];
+  format(value: number | null): string;
+  /** The view with the details of a point. */
+  details(point: P, step: number): string;
+}
+
+const HEIGHT = 168;
+const [LEFT, RIGHT, TOP, BOTTOM] = [58, 14, 8, 22];
+/** The lengths of the time axis in seconds, each with the distance of its labels. */
+const WINDOWS = [
+  [60, 20],
+  [300, 60],
+  [900, 300],
+] as const;
+
+/** A round distance for at most four lines of the grid. */
+function gridStep(highest: number): number {
+  const power = 10 ** Math.floor(Math.log10(highest / 4));
+  return power * ([1, 2, 5].find((factor) => factor * power * 4 >= highest) ?? 10);
+}
+
+/** `draw` takes points with the end of their step in `time`, oldest first, and the length of a step in seconds. */
+export function chart<P extends { time: string }>(options: Chart<P>, signal: AbortSignal) {
+  const { title, series, format } = options;
+  let points: P[] = [];
+  let step = 5;
+  let width = 0;
+  /** The time of the selected point. */
+  let cursor: number | undefined;
+  let x = (time: number) => time;
+
+  const timeOf = (point: P) => Date.parse(point.time);
+  const selected = () => points.find((point) => timeOf(point) === cursor);
+  const middle = (point: P) => x(timeOf(point) - step * 500);
+  const image = svg("svg", { height: HEIGHT, "aria-hidden": "true" });
+  const legend = h("div", { class: "legend" });
+  const when = h("span", { class: "muted" });
+  const spoken = h("span", { class: "unseen", role: "status" });
+
+  function select(point: P | undefined): void {
+    cursor = point && timeOf(point);
+    render();
+  }
+
+  function onpointermove(event: MouseEvent): void {
+    const at = event.clientX - plot.getBoundingClientRect().left;
+    select(points.find((point) => Math.abs(middle(point) - at) <= (x(step * 1000) - x(0)) / 2 + 0.5));
+  }
+
+  function open(): void {
+    const point = selected();
+    if (point) go(options.details(point, step));
+  }
+
+  function onkeydown(event: KeyboardEvent): void {
+    if (event.key === "Enter") open();
+    const move = event.key === "ArrowLeft" ? -1 : event.key === "ArrowRight" ? 1 : 0;
+    if (!move) return;
+    event.preventDefault();
+    const at = points.findIndex((point) => timeOf(point) === cursor);
+    const point = at < 0 ? points.at(-1) : (points[at + move] ?? points[at]);
+    select(point);
+    if (point)
+      fill(
+        spoken,
+        clock(point.time),
+        series.map((one) => `, ${one.name} ${format(one.value(point))}`),
+      );
+  }
+
+  const plot = h(
+    "div",
+    {
+      class: "plot",
+      tabindex: 0,
+      role: "application",
+      "aria-label": `${title}. Arrow keys select a time, and Enter opens its log.`,
+      onpointermove,
+      onkeydown,
+      onpointerleave: () => select(undefined),
+      onblur: () => select(undefined),
+      onclick(event) {
+        onpointermove(event);
+        open();
+      },
+    },
+    image,
+  );
+
+  function shapes(y: (value: number) => number): SVGElement[] {
+    const full = x(step * 1000) - x(0);
+    const bar = full > 5 ? full - 1 : full;
+    const base = points.map(() => 0);
+    return series.map((one) => {
+      let joined = false;
+      const parts = points.map((point, at) => {
+        const value = one.value(point);
+        if (options.kind === "lines") {
+          // `h0` makes a single point visible.
+          const part = value === null ? "" : `${joined ? "L" : "M"}${middle(point)} ${y(value)}h0`;
+          joined = value !== null;
+          return part;
+        }
+        if (!value) return "";
+        const from = base[at] ?? 0;
+        // One error among thousands of requests stays visible.
+        const height = Math.max(y(from) - y(from + value), 1.5);
+        base[at] = from + height / (y(0) - y(1));
+        return `M${middle(point) - bar / 2} ${y(from)}v${-height}h${bar}v${height}z`;
+      });
+      return svg("path", { class: `${options.kind} ${one.tone}`, d: parts.join("") });
+    });
+  }
+
+  function render(): void {
+    const last = points.at(-1);
+    const current = selected();
+    const shown = current ?? last;
+    fill(when, current && clock(current.time));
+    update(
+      legend,
+      series.map((one) =>
+        h(
+          one.href ? "a" : "span",
+          { href: one.href },
+          h("i", { class: one.tone }),
+          `${one.name} `,
+          h("b", {}, format(shown ? one.value(shown) : null)),
+        ),
+      ),
+    );
+    if (!width) return;
+    if (!last) {
+      const text = svg("text", { x: width / 2, y: HEIGHT / 2, "text-anchor": "middle" }, "Waiting for data");
+      update(image, text);
+      return;
+    }
+    const end = timeOf(last);
+    const known = (end - timeOf(points[0] ?? last)) / 1000 + step;
+    const [length, distance] = WINDOWS.find(([length]) => known <= length + step) ?? WINDOWS[2];
+    const start = end - Math.max(length, known) * 1000;
+    x = (time) => LEFT + ((time - start) / (end - start)) * (width - LEFT - RIGHT);
+    const heights = points.map((point) => {
+      const values = series.map((one) => one.value(point) ?? 0);
+      return options.kind === "bars" ? values.reduce((sum, value) => sum + value) : Math.max(...values);
+    });
+    const highest = Math.max(...heights) || 1;
+    const unit = gridStep(highest);
+    const lines = Math.ceil(highest / unit);
+    const y = (value: number) => HEIGHT - BOTTOM - (value / (lines * unit)) * (HEIGHT - BOTTOM - TOP);
+    const grid = Array.from({ length: lines + 1 }, (_, line) => {
+      const at = Math.round(y(line * unit)) + 0.5;
+      return [
+        svg("path", { class: "grid", d: `M${LEFT} ${at}H${width - RIGHT}` }),
+        svg("text", { x: LEFT - 7, y: at + 4, "text-anchor": "end" }, line ? format(line * unit) : "0"),
+      ];
+    });
+    const labels = [];
+    for (let time = Math.ceil(start / distance / 1000) * distance * 1000; time <= end; time += distance * 1000) {
+      const text = clock(time).slice(0, distance < 60 ? 8 : 5);
+      if (x(time) < width - 26) labels.push(svg("text", { x: x(time), y: HEIGHT - 6, "text-anchor": "middle" }, text));
+    }
+    const mark = current && svg("path", { class: "cursor", d: `M${middle(current)} ${TOP}V${HEIGHT - BOTTOM}` });
+    update(image, grid, labels, shapes(y), mark);
+  }
+
+  const observer = new ResizeObserver(() => {
+    width = plot.clientWidth;
+    render();
+  });
+  observer.observe(plot);
+  signal.addEventListener("abort", () => observer.disconnect());
+
+  return {
+    element: h(
+      "section",
+      { class: "panel chart", "aria-label": title },
+      h("h2", {}, title, when),
+      plot,
+      legend,
+      spoken,
+    ),
+    draw(newPoints: P[], newStep: number): void {
+      [points, step] = [newPoints, newStep];
+      render();
+    },
+  };
+}

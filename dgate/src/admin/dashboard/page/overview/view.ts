@@ -1,0 +1,140 @@
+// The view Overview: is the gateway healthy, and what does its traffic look like? The gateway computes all figures.
+
+import { adopt, get, poll } from "../api.ts";
+import { type Child, h, update } from "../dom.ts";
+import { count, milliseconds, percent, rate } from "../format.ts";
+import { href, type View } from "../router.ts";
+import { empty, heading, panel, table } from "../ui.ts";
+import { chart, type Series } from "./chart.ts";
+import { attention, type Bounded, gateway, health, named, type Status } from "./status.ts";
+import { welcome } from "./welcome.ts";
+
+type Latencies = Record<`latency_p${50 | 95 | 99}_ms`, number | null>;
+
+interface Figures extends Latencies {
+  requests: number;
+  requests_per_second: number;
+  errors: number;
+  error_rate: number | null;
+}
+
+interface Point extends Latencies {
+  time: string;
+  per_second: Record<`${1 | 2 | 3 | 4 | 5}xx` | "errors" | "upstream_errors", number>;
+}
+
+interface Route {
+  namespace: string;
+  route: string;
+  figures: Figures;
+}
+
+interface Traffic {
+  total: Figures & { upstream_errors: number };
+  step_seconds: number;
+  history: Point[];
+  busiest: Bounded<Route>;
+  failing: Bounded<Route>;
+}
+
+/** The log of a point. It has a margin, because the gateway does not count a request when it logs it. */
+function logOf(point: Point, step: number, filter: { status?: string } = {}): string {
+  const end = Date.parse(point.time);
+  const [from, to] = [end - step * 1000 - 1000, end + 1000].map((time) => new Date(time).toISOString());
+  return href(["logs"], { ...filter, from, to });
+}
+
+function charts(signal: AbortSignal) {
+  const status = (name: `${2 | 3 | 4 | 5}xx`, tone: string): Series<Point> => ({
+    name,
+    tone,
+    // A 101 is a success, like a 200.
+    value: ({ per_second }) => per_second[name] + (name === "2xx" ? per_second["1xx"] : 0),
+    href: href(["logs"], { status: name }),
+  });
+  const latency = (rank: 50 | 95 | 99, tone: string): Series<Point> => ({
+    name: `p${rank}`,
+    tone,
+    value: (point) => point[`latency_p${rank}_ms`],
+  });
+  const failed = (point: Point, step: number) => logOf(point, step, point.per_second["5xx"] ? { status: "5xx" } : {});
+  const attempts: Series<Point> = {
+    name: "Failed attempts",
+    tone: "red",
+    value: (point) => point.per_second.upstream_errors,
+  };
+  const statuses = [status("5xx", "red"), status("4xx", "amber"), status("3xx", "grey"), status("2xx", "pale")];
+  const latencies = [latency(50, "blue"), latency(95, "purple"), latency(99, "grey")];
+  return [
+    chart({ title: "Requests per second", kind: "bars", series: statuses, format: rate, details: failed }, signal),
+    chart({ title: "Latency", kind: "lines", series: latencies, format: milliseconds, details: logOf }, signal),
+    chart(
+      { title: "Upstream errors per second", kind: "bars", series: [attempts], format: rate, details: failed },
+      signal,
+    ),
+  ];
+}
+
+function tiles({ total }: Traffic): Child {
+  const tile = (name: string, value: string, isBad = false) =>
+    h("div", {}, h("dt", {}, name), h("dd", { class: isBad && "bad" }, value));
+  return [
+    tile("Requests/s", rate(total.requests_per_second)),
+    tile("Error rate", percent(total.error_rate), total.errors > 0),
+    tile("Upstream errors", count(total.upstream_errors), total.upstream_errors > 0),
+    tile("Latency p50", milliseconds(total.latency_p50_ms)),
+    tile("Latency p95", milliseconds(total.latency_p95_ms)),
+    tile("Latency p99", milliseconds(total.latency_p99_ms)),
+  ];
+}
+
+function routes(title: string, { items }: Bounded<Route>, none: string, status?: string): HTMLElement {
+  const numbers = ["Req/s", "Errors", "Rate", "p99"].map((title) => ({ title, number: true as const }));
+  const rows = items.map(({ namespace, route, figures }) => [
+    named(href(["logs"], { namespace, route, status }), namespace, route),
+    rate(figures.requests_per_second),
+    count(figures.errors),
+    h("span", { class: figures.errors ? "bad" : "muted" }, percent(figures.error_rate)),
+    milliseconds(figures.latency_p99_ms),
+  ]);
+  return panel(title, rows.length ? table(title, ["Route", ...numbers], rows) : empty(none));
+}
+
+export async function show({ root, signal }: View): Promise<void> {
+  const plots = charts(signal);
+  const state = h("section", { class: "panel body stack", "aria-label": "Health" });
+  const numbers = h("dl", { class: "panel tiles" });
+  const [troubled, lists] = [h("div", { class: "panels" }), h("div", { class: "columns" })];
+  const [start, about] = [h("div", { class: "stack" }), h("div")];
+  const drawn = h(
+    "div",
+    { class: "charts" },
+    plots.map(({ element }) => element),
+  );
+  const period = h("span", { class: "muted" });
+  await poll(signal, 2500, async () => {
+    const [status, traffic] = await Promise.all([
+      get<Status>("status", {}, signal),
+      get<Traffic>("stats/figures", {}, signal),
+    ]);
+    adopt(status);
+    const isEmpty = status.resources.routes === 0;
+    // A Rust program can serve requests without any route in its configuration.
+    const isIdle = isEmpty && traffic.total.requests === 0;
+    numbers.hidden = drawn.hidden = period.hidden = isIdle;
+    start.hidden = !isEmpty;
+    update(period, "Figures of the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
+    update(state, health(status));
+    update(start, isEmpty && welcome(status));
+    update(numbers, tiles(traffic));
+    update(
+      lists,
+      !isIdle && routes("Busiest routes", traffic.busiest, "No route has had a request"),
+      !isIdle && routes("Failing routes", traffic.failing, "No route has failed", "5xx"),
+    );
+    update(troubled, attention(status));
+    update(about, gateway(status));
+    for (const plot of plots) plot.draw(traffic.history, traffic.step_seconds);
+  });
+  root.append(heading("Overview", period), state, start, numbers, drawn, troubled, lists, about);
+}

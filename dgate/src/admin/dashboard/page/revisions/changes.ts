@@ -1,0 +1,87 @@
+// The changes of resources between two revisions, and how revisions and rollouts show them.
+
+import { get, path } from "../api.ts";
+import { type Child, h } from "../dom.ts";
+import { diffView } from "../editor/diff.ts";
+import { toYaml } from "../editor/yaml.ts";
+import { count } from "../format.ts";
+import { resourceHref } from "../router.ts";
+import { badge, button, empty, panel } from "../ui.ts";
+
+/** A resource that does not exist is `null`. Lists have neither `before` nor `after`. */
+export interface Change {
+  kind: string;
+  key: string;
+  op?: string;
+  before?: unknown;
+  after?: unknown;
+}
+
+export interface Revision {
+  id: number;
+  created_at: string;
+  author: string;
+  message: string;
+  rollout?: number;
+  change_count: number;
+  changes: Change[];
+}
+
+export const nameOf = ({ kind, key }: Change) => `${kind} ${key}`;
+
+/** What the revisions after `from` up to `to` have changed together. `from` can be the later one. */
+export async function between(from: number, to: number, signal: AbortSignal): Promise<Change[]> {
+  const [first, last] = [Math.min(from, to) + 1, Math.max(from, to)];
+  const all = new Map<string, Change>();
+  for (let id = first; id <= last; id += 6) {
+    const ids = Array.from({ length: Math.min(6, last - id + 1) }, (_, at) => id + at);
+    const revisions = await Promise.all(ids.map((id) => get<Revision>(path("revision", id), {}, signal)));
+    for (const change of revisions.flatMap(({ changes }) => changes)) {
+      const { kind, key, before } = all.get(nameOf(change)) ?? change;
+      all.set(nameOf(change), { kind, key, before, after: change.after });
+    }
+  }
+  const changes = [...all.values()].filter(({ before, after }) => before || after);
+  return from < to ? changes : changes.map((one) => ({ ...one, before: one.after, after: one.before }));
+}
+
+/** Whether the fields that the Admin API returns are the same. Sensitive fields may still differ. */
+export const looksSame = ({ before, after }: Change) => JSON.stringify(before) === JSON.stringify(after);
+
+function difference(change: Change): HTMLElement {
+  const { kind, key, before, after } = change;
+  const op = change.op ?? (before ? (after ? "update" : "delete") : "create");
+  const text = (spec: unknown) => (spec ? toYaml(spec) : "");
+  const name = op === "update" ? h("a", { href: resourceHref(kind, key) }, key) : key;
+  const title = [badge(op, op === "create" ? "good" : op === "delete" ? "bad" : "info"), ` ${kind} `, name];
+  let content: Child;
+  if (!looksSame(change)) content = diffView(text(before), text(after), `Changes of ${nameOf(change)}`);
+  else if (before) content = h("p", { class: "muted" }, "Only sensitive fields differ. They are never shown.");
+  return panel(title, content && h("div", { class: "body" }, content));
+}
+
+/** The difference of each resource, twenty at a time. */
+export function differences(changes: Change[]): HTMLElement {
+  const list = h(
+    "div",
+    { class: "stack" },
+    changes.length === 0 && h("div", { class: "panel" }, empty("No difference")),
+  );
+  const add = (from: number) => {
+    list.append(...changes.slice(from, from + 20).map(difference));
+    if (changes.length <= from + 20) return;
+    const more = button(`Show more (${count(changes.length - from - 20)} left)`, () => {
+      more.remove();
+      add(from + 20);
+    });
+    list.append(more);
+  };
+  add(0);
+  return list;
+}
+
+/** The first changes in one line. */
+export function summary(changes: Change[], total = changes.length): string {
+  const named = changes.slice(0, 2).map((change) => `${change.op} ${nameOf(change)}`);
+  return named.join(", ") + (total > 2 ? ` and ${count(total - 2)} more` : "");
+}

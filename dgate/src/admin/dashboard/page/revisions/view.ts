@@ -1,0 +1,132 @@
+// The view Revisions: the history, the difference of any two revisions, and the rollback.
+
+import { get, type Page, path, poll, request, session } from "../api.ts";
+import { type Child, fill, h, update } from "../dom.ts";
+import { plural, time } from "../format.ts";
+import { go, href, type View } from "../router.ts";
+import { badge, button, dialog, empty, facts, field, heading, prose, table, toast } from "../ui.ts";
+import { between, type Change, differences, looksSame, nameOf, type Revision, summary } from "./changes.ts";
+
+interface Applied {
+  revision: number;
+  changes: Change[];
+  warnings?: { detail: string }[];
+}
+
+const current = async (signal: AbortSignal) => (await get<Page<Revision>>("revision", { limit: 1 }, signal)).revision;
+
+async function rollBack(to: number, signal: AbortSignal): Promise<void> {
+  const from = await current(signal);
+  // The dry run decides what changes: a rollback leaves secrets alone, for example.
+  const trial = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: { to }, signal });
+  const { changes, warnings = [] } = trial.data;
+  if (changes.length === 0) return toast(`The resources are already those of revision ${to}.`);
+  const known = new Map((await between(from, to, signal)).map((change) => [nameOf(change), change]));
+  const message = h("input", { autofocus: true, placeholder: "Why?" });
+  let created = from;
+  const confirmed = await dialog({
+    title: `Roll back to revision ${to}?`,
+    wide: true,
+    confirm: "Roll back",
+    body: [
+      h(
+        "p",
+        {},
+        `A new revision changes ${plural(changes.length, "resource")}. Secrets and documents stay as they are.`,
+      ),
+      warnings.map(({ detail }) => h("p", { class: "notice warn" }, prose(detail))),
+      field("Message", message),
+      differences(changes.map((change) => ({ ...known.get(nameOf(change)), ...change }))),
+    ],
+    async action() {
+      if ((await current(signal)) !== from) {
+        throw new Error("The configuration has changed since this preview. Cancel, and open the preview again.");
+      }
+      const json = { to, message: message.value.trim() || `Roll back to revision ${to}` };
+      created = (await request<Applied>("POST", "rollback", { json })).data.revision;
+    },
+  });
+  if (!confirmed) return;
+  toast(`Revision ${created} has the resources of revision ${to}.`);
+  go(href(["revisions", created]));
+}
+
+const rollBackButton = (to: number, signal: AbortSignal) =>
+  session.canWrite && button(`Roll back to ${to}`, () => rollBack(to, signal));
+
+function comparer(from: number, to: number, newest: number): HTMLElement {
+  const number = (value: number) => h("input", { type: "number", min: 0, max: newest, required: true, value });
+  const [first, second] = [number(from), number(to)];
+  const onsubmit = (event: Event) => {
+    event.preventDefault();
+    go(href(["revisions", second.valueAsNumber], { from: first.valueAsNumber }));
+  };
+  const controls = [field("From revision", first), field("To revision", second), h("button", {}, "Compare")];
+  return h("form", { class: "toolbar compare", onsubmit }, controls);
+}
+
+async function showOne(view: View, id: string): Promise<void> {
+  const { signal } = view;
+  const newest = await current(signal);
+  if (view.query.get("from")) {
+    const [from, to] = [Number(view.query.get("from")), Number(id)];
+    if (![from, to].every((one) => Number.isInteger(one) && one >= 0 && one <= newest)) {
+      throw new Error(`The revisions are numbers from 0 to ${newest}.`);
+    }
+    const title = `From revision ${from} to ${to}`;
+    view.title(title);
+    const pending = h("p", { class: "muted", role: "status" }, "Reading the revisions…");
+    fill(view.root, heading(title), comparer(from, to, newest), pending);
+    const changes = await between(from, to, signal);
+    // Over several revisions, a resource that looks the same was usually changed and changed back.
+    const isShown = (change: Change) => Math.abs(to - from) === 1 || change.kind === "secret" || !looksSame(change);
+    return pending.replaceWith(differences(changes.filter(isShown)));
+  }
+  const revision = await get<Revision>(path("revision", id), {}, signal);
+  const isCurrent = revision.id === newest;
+  const back = isCurrent ? revision.id - 1 : revision.id;
+  const about = facts([
+    ["Time", time(revision.created_at)],
+    ["Author", revision.author],
+    ["Rollout", revision.rollout && h("a", { href: href(["rollouts", revision.rollout]) }, revision.rollout)],
+    ["Message", revision.message],
+  ]);
+  const compare = href(["revisions", newest], { from: revision.id });
+  view.title(`Revision ${id}`);
+  fill(
+    view.root,
+    heading(
+      [`Revision ${id} `, isCurrent && badge("current", "good")],
+      !isCurrent && h("a", { class: "button", href: compare }, "Compare with current"),
+      back > 0 && rollBackButton(back, signal),
+    ),
+    h("div", { class: "panel body" }, about),
+    differences(revision.changes),
+  );
+}
+
+export async function show(view: View): Promise<void> {
+  if (view.path[0]) return showOne(view, view.path[0]);
+  const { signal } = view;
+  const list = h("div", { class: "panel history" });
+  let newest = 0;
+  await poll(signal, 3000, async () => {
+    const page = await get<Page<Revision>>("revision", { limit: 50, cursor: view.query.get("before") }, signal);
+    newest = page.revision;
+    const rows = page.items.map(({ id, message, changes, change_count, author, created_at }): Child[] => [
+      h("a", { href: href(["revisions", id]), "aria-label": `Revision ${id}` }, id),
+      [message && h("div", {}, message), h("div", { class: message && "muted" }, summary(changes, change_count))],
+      author,
+      time(created_at),
+      id === newest ? badge("current", "good") : rollBackButton(id, signal),
+    ]);
+    const columns = ["Revision", "Change", "Author", "Time", { title: "Action", number: true as const }];
+    const older = page.next && h("a", { class: "button", href: href(["revisions"], { before: page.next }) }, "Older");
+    update(
+      list,
+      rows.length ? table("Revisions", columns, rows) : empty("No revisions yet", "Each change creates one."),
+      older && h("div", { class: "body" }, older),
+    );
+  });
+  fill(view.root, heading("Revisions"), newest > 0 && comparer(newest - 1, newest, newest), list);
+}

@@ -1,0 +1,179 @@
+// The view Rollouts: the list, and one rollout with its steps, figures, changes and controls.
+
+import { ApiError, get, type Page, path, poll, type Query, request, session } from "../api.ts";
+import { type Child, fill, h, update } from "../dom.ts";
+import { now, span, time } from "../format.ts";
+import { type Change, differences, type Revision, summary } from "../revisions/changes.ts";
+import { href, type View } from "../router.ts";
+import { badge, button, dialog, empty, facts, heading, prose, sentence, type Tone, table } from "../ui.ts";
+import { type Shadow, shadow, type Versions, versions } from "./figures.ts";
+
+interface Rollout {
+  id: number;
+  namespace: string;
+  status: "running" | "paused" | "completed" | "rolled_back" | "aborted";
+  steps: string[];
+  step: number;
+  share: string;
+  reason: string | null;
+  waiting_for: { code: string; detail: string } | null;
+  created_at: string;
+  updated_at: string;
+  next_at: string | null;
+  deadline_at: string | null;
+  author: string;
+  message: string;
+  revision: number | null;
+  changes: Change[];
+  figures: Versions;
+}
+
+const TONES: Partial<Record<Rollout["status"], Tone>> = {
+  running: "info",
+  paused: "warn",
+  completed: "good",
+  rolled_back: "bad",
+};
+
+const isActive = ({ status }: Rollout) => status === "running" || status === "paused";
+const statusOf = ({ status }: Rollout) => badge(status.replace("_", " "), TONES[status]);
+
+function next(rollout: Rollout): Child {
+  const left = (Date.parse(rollout.next_at ?? "") - now()) / 1000;
+  if (left > 0) return `in ${span(left)} at the earliest`;
+  return rollout.waiting_for && ["waits for ", prose(rollout.waiting_for.detail)];
+}
+
+function steps(rollout: Rollout): HTMLElement {
+  const reached = rollout.status === "completed" ? rollout.steps.length + 1 : rollout.step;
+  const items = [...rollout.steps, "commit"].map((name, at) => {
+    const tone = at < reached ? "done" : at === reached && `reached ${TONES[rollout.status] ?? "muted"}`;
+    return h("li", { class: tone, "aria-current": at === reached && "step" }, name);
+  });
+  return h("ol", { class: "steps", "aria-label": "Steps" }, items);
+}
+
+function progress(rollout: Rollout): HTMLElement {
+  const { revision, deadline_at } = rollout;
+  const active = isActive(rollout);
+  const about = facts([
+    ["Candidate's share", active && h("strong", {}, rollout.share)],
+    ["Next step", active && next(rollout)],
+    ["Revision", revision && h("a", { href: href(["revisions", revision]) }, `Revision ${revision}`)],
+    ["Namespace", rollout.namespace],
+    ["Author", rollout.author],
+    ["Started", time(rollout.created_at)],
+    ["Ended", !active && time(rollout.updated_at)],
+    ["Deadline", active && deadline_at && time(deadline_at)],
+    ["Message", rollout.message],
+  ]);
+  return h("div", { class: "panel body stack" }, steps(rollout), about);
+}
+
+/** The resources in both versions. After the end, only a revision has them. */
+async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[]> {
+  const source = isActive(rollout) ? path("rollout", rollout.id, "changes") : path("revision", rollout.revision ?? 0);
+  if (!isActive(rollout) && !rollout.revision) return rollout.changes;
+  try {
+    return (await get<Pick<Revision, "changes">>(source, {}, signal)).changes;
+  } catch (error) {
+    if (error instanceof ApiError && [404, 409].includes(error.status)) return rollout.changes;
+    throw error;
+  }
+}
+
+async function showOne(view: View, id: string): Promise<void> {
+  const { signal } = view;
+  const live = h("div", { class: "stack" });
+  let rollout: Rollout;
+  let compared: Shadow | undefined;
+  /** Counts actions, so that a poll that began before one cannot bring back the old state. */
+  let actions = 0;
+
+  async function steer(action: string, query?: Query): Promise<void> {
+    rollout = (await request<Rollout>("POST", path("rollout", id, action), { query })).data;
+    actions++;
+    render();
+  }
+
+  function controls(): Child {
+    const ask = (confirm: string, text: string, action: string, query?: Query) =>
+      dialog({
+        title: `${confirm}?`,
+        body: h("p", {}, text),
+        confirm,
+        danger: action === "abort",
+        action: () => steer(action, query),
+      });
+    const skip = () => {
+      const { steps, step } = rollout;
+      const text = steps[step + 1] ? `The next step is ${steps[step + 1]}.` : "The change is then committed.";
+      return ask(`End step ${step + 1}`, text, "next", { step });
+    };
+    const isPaused = () => rollout.status === "paused";
+    // One element has both labels, so that it keeps the focus.
+    const toggle = button(isPaused() ? "Resume" : "Pause", () => steer(isPaused() ? "resume" : "pause"));
+    toggle.dataset.key = "toggle";
+    return [
+      toggle,
+      button("Next step", skip),
+      button("Promote", () => ask(`Promote rollout ${id}`, "The candidate gets all requests at once.", "promote")),
+      button("Abort", () => ask(`Abort rollout ${id}`, "The live version gets all requests again.", "abort"), "danger"),
+    ];
+  }
+
+  function render(): void {
+    const active = isActive(rollout);
+    update(
+      live,
+      heading([`Rollout ${id} `, statusOf(rollout)], active && session.canWrite && controls()),
+      h(
+        "div",
+        { role: "status" },
+        rollout.reason && h("p", { class: `notice ${TONES[rollout.status] ?? ""}` }, sentence(rollout.reason)),
+      ),
+      progress(rollout),
+      versions(active ? "Figures of this step" : "Figures of the last step", rollout.namespace, rollout.figures),
+      compared && shadow(compared),
+    );
+  }
+
+  view.title(`Rollout ${id}`);
+  const first = await get<Rollout>(path("rollout", id), {}, signal);
+  const changes = await changesOf(first, signal);
+  rollout = first;
+  await poll(signal, 1000, async () => {
+    if (live.firstChild && !isActive(rollout)) return;
+    const before = actions;
+    const fresh = await get<Rollout>(path("rollout", id), {}, signal);
+    if (fresh.steps.includes("shadow") && (!compared || fresh.share === "0%")) {
+      compared = await get<Shadow>(path("rollout", id, "diff"), {}, signal);
+    }
+    if (before === actions) rollout = fresh;
+    render();
+  });
+  fill(view.root, live, differences(changes));
+}
+
+export async function show(view: View): Promise<void> {
+  if (view.path[0]) return showOne(view, view.path[0]);
+  const list = h("div", { class: "panel history" });
+  await poll(view.signal, 2000, async () => {
+    const page = await get<Page<Rollout>>("rollout", { limit: 25, cursor: view.query.get("before") }, view.signal);
+    const rows = page.items.map((one) => [
+      h("a", { href: href(["rollouts", one.id]), "aria-label": `Rollout ${one.id}` }, one.id),
+      [one.message && h("div", {}, one.message), h("div", { class: one.message && "muted" }, summary(one.changes))],
+      statusOf(one),
+      isActive(one) && one.share,
+      isActive(one) && next(one),
+      one.author,
+      time(one.created_at),
+    ]);
+    const columns = ["Rollout", "Change", "Status", "Share", "Next step", "Author", "Started"];
+    const older = page.next && h("a", { class: "button", href: href(["rollouts"], { before: page.next }) }, "Older");
+    const how = "A rollout serves a change to a growing share of the traffic. Start one from a module, or with";
+    const none = empty("No rollouts yet", h("p", {}, prose(`${how} \`dgate apply --rollout\`.`)));
+    update(list, rows.length ? table("Rollouts", columns, rows) : none, older && h("div", { class: "body" }, older));
+  });
+  fill(view.root, heading("Rollouts"), list);
+}

@@ -1,0 +1,124 @@
+// Shows the view of the URL: `#/VIEW/a/b?q=…`. The state is in the fragment, so the page works under any path prefix,
+// and no proxy needs to know the views.
+
+import { isAbort, path, type Query, search } from "./api.ts";
+import { fill, h } from "./dom.ts";
+import { button, dialog, heading, problem } from "./ui.ts";
+
+export interface View {
+  root: HTMLElement;
+  /** The decoded segments after the name of the view. */
+  path: string[];
+  query: URLSearchParams;
+  /** Aborts when the person leaves the view. */
+  signal: AbortSignal;
+  title(text: string): void;
+  /** Changes the URL without showing the view again. An empty value removes its name. */
+  setQuery(values: Query): void;
+  /** Asks before leaving while `unsaved` returns true. */
+  guard(unsaved: () => boolean): void;
+}
+
+export interface Entry {
+  title: string;
+  load(): Promise<{ show(view: View): void | Promise<void> }>;
+}
+
+export const href = (segments: (string | number)[], query?: Query) => `#/${path(...segments)}${search(query)}`;
+
+/** The link to a resource by its key: `namespace/name`, or the name of a namespace. */
+export function resourceHref(kind: string, key: string): string {
+  const parts = key.split("/");
+  if (kind === "module") return href(["modules", ...parts]);
+  return href(["resources", kind, ...(parts.length === 1 ? ["-", key] : parts)]);
+}
+
+/** Navigates. The URL of the present view shows it again. */
+export function go(target: string): void {
+  if (target === location.hash) dispatchEvent(new Event("hashchange"));
+  else location.hash = target;
+}
+
+function decoded(segment: string): string {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment;
+  }
+}
+
+/** Shows views in `main` from now on. The first entry is the default. */
+export function route(main: HTMLElement, entries: Map<string, Entry>, onshow: (name: string) => void): void {
+  let controller: AbortController | undefined;
+  let shown = location.hash;
+  let unsaved = () => false;
+
+  async function show(): Promise<void> {
+    const isFirst = !controller;
+    controller?.abort();
+    controller = new AbortController();
+    const { signal } = controller;
+    shown = location.hash;
+    unsaved = () => false;
+    const [, place = "", parameters] = /^#?\/?([^?]*)\??(.*)/s.exec(shown) ?? [];
+    const [name = [...entries.keys()][0] ?? "", ...rest] = place.split("/").filter(Boolean).map(decoded);
+    const entry = entries.get(name);
+    const root = h("div", { class: "stack" });
+    const query = new URLSearchParams(parameters);
+    const view: View = {
+      root,
+      path: rest,
+      query,
+      signal,
+      title(text) {
+        if (!signal.aborted) document.title = `${text} · DGate`;
+      },
+      setQuery(values) {
+        if (signal.aborted) return;
+        for (const [key, value] of Object.entries(values)) query.set(key, String(value ?? ""));
+        history.replaceState(null, "", href([name, ...rest], Object.fromEntries(query)));
+        shown = location.hash;
+      },
+      guard(check) {
+        if (!signal.aborted) unsaved = check;
+      },
+    };
+    fill(main, root);
+    onshow(name);
+    view.title(entry?.title ?? "Not found");
+    if (!isFirst) {
+      // Screen readers and the Tab key continue in the new view.
+      main.focus({ preventScroll: true });
+      scrollTo(0, 0);
+    }
+    const fail = (error: unknown, action: HTMLElement) =>
+      fill(root, heading(entry?.title ?? "Not found"), problem(error), h("p", {}, action));
+    if (!entry) return fail("This page does not exist.", h("a", { href: "#/" }, "Go to the overview"));
+    const module = await entry.load().catch(() => undefined);
+    if (signal.aborted) return;
+    if (!module) {
+      const reload = button("Reload", () => location.reload(), "primary");
+      return fail("This view could not be loaded. The gateway is unreachable, or it was upgraded.", reload);
+    }
+    try {
+      await module.show(view);
+    } catch (error) {
+      if (!isAbort(error)) fail(error, button("Try again", show));
+    }
+  }
+
+  addEventListener("hashchange", async () => {
+    if (unsaved()) {
+      const target = location.hash;
+      history.replaceState(null, "", shown);
+      const body = h("p", {}, "Your changes are not saved.");
+      if (!(await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) return;
+      history.replaceState(null, "", target);
+    }
+    await show();
+  });
+  addEventListener("beforeunload", (event) => {
+    if (unsaved()) event.preventDefault();
+  });
+  void show();
+}

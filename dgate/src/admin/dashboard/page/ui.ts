@@ -1,0 +1,186 @@
+// The parts that all views are made of. Their looks are in style.css.
+
+import { ApiError, isAbort } from "./api.ts";
+import { type Child, fill, h } from "./dom.ts";
+
+export type Tone = "good" | "warn" | "bad" | "info";
+export type Column = string | { title: string; number: true };
+
+export function heading(title: Child, ...actions: Child[]): HTMLElement {
+  return h("header", { class: "heading" }, h("h1", {}, title), h("div", { class: "row" }, actions));
+}
+
+export function panel(title: Child, ...children: Child[]): HTMLElement {
+  return h("section", { class: "panel" }, h("h2", {}, title), children);
+}
+
+/** A button that ignores clicks while its action runs. It is not disabled, because it would lose the focus. */
+export function button(label: string, action: () => unknown, kind?: "primary" | "danger"): HTMLButtonElement {
+  const element = h("button", { type: "button", class: kind, "data-key": label }, label);
+  let busy = false;
+  element.addEventListener("click", async () => {
+    if (busy) return;
+    busy = true;
+    element.ariaBusy = "true";
+    try {
+      await action();
+    } catch (error) {
+      if (!isAbort(error)) toast(problem(error), 10_000);
+    }
+    busy = false;
+    element.ariaBusy = null;
+  });
+  return element;
+}
+
+let ids = 0;
+
+export function field(label: string, control: HTMLElement): HTMLElement {
+  control.id ||= `field-${++ids}`;
+  return h("div", { class: "field" }, h("label", { for: control.id }, label), control);
+}
+
+export function select(
+  options: readonly (string | readonly [value: string, label: string])[],
+  value: string,
+  onchange?: (value: string) => unknown,
+): HTMLSelectElement {
+  const pairs = options.map((option) => (typeof option === "string" ? [option, option] : option));
+  // A value from a URL may be none of the options.
+  if (value && !pairs.some(([known]) => known === value)) pairs.push([value, value]);
+  const element: HTMLSelectElement = h(
+    "select",
+    { onchange: () => onchange?.(element.value) },
+    pairs.map(([option, label]) => h("option", { value: option, selected: option === value }, label)),
+  );
+  return element;
+}
+
+export function badge(text: Child, tone?: Tone): HTMLElement {
+  return h("span", { class: `badge ${tone ?? ""}` }, text);
+}
+
+export function table(label: string, columns: Column[], rows: Child[][]): HTMLElement {
+  const kind = (at: number) => typeof columns[at] === "object" && "number";
+  const head = columns.map((column, at) =>
+    h("th", { scope: "col", class: kind(at) }, typeof column === "string" ? column : column.title),
+  );
+  const cell = (content: Child, at: number) => h("td", { class: kind(at) }, content);
+  const body = rows.map((row) => h("tr", {}, row.map(cell)));
+  return h(
+    "div",
+    { class: "scroll", tabindex: 0, role: "group", "aria-label": label },
+    h("table", { "aria-label": label }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)),
+  );
+}
+
+/** Terms with their values. Those without a value are left out. */
+export function facts(pairs: (readonly [Child, Child])[]): HTMLElement {
+  const given = pairs.filter(([, value]) => value || value === 0);
+  return h(
+    "dl",
+    { class: "facts" },
+    given.map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value))),
+  );
+}
+
+export function empty(title: string, ...children: Child[]): HTMLElement {
+  return h("div", { class: "empty" }, h("p", {}, h("strong", {}, title)), children);
+}
+
+/** A sentence of the gateway, which has names in backticks. */
+export function prose(text: string): Child {
+  return text.split(/`([^`]*)`/).map((part, at) => (at % 2 ? h("code", {}, part) : part));
+}
+
+export const sentence = (text: string) => prose(text.charAt(0).toUpperCase() + text.slice(1));
+
+export function problem(error: unknown): HTMLElement {
+  const errors = (error instanceof ApiError && error.problem.errors) || [];
+  const items = errors.map(({ pointer, detail }) =>
+    h("li", {}, pointer && [h("code", {}, pointer), ": "], prose(detail)),
+  );
+  const text = error instanceof Error ? error.message : String(error);
+  return h("div", { class: "notice bad", role: "alert" }, sentence(text), items.length > 0 && h("ul", {}, items));
+}
+
+export function toast(content: Child, milliseconds = 4000): void {
+  const element = h("div", { class: "toast" }, content);
+  document.getElementById("toasts")?.append(element);
+  setTimeout(() => element.remove(), milliseconds);
+}
+
+/** A command with a button that copies it. Browsers have no clipboard for plain HTTP, so there it is selected. */
+export function command(text: string): HTMLElement {
+  const code = h("pre", { class: "code" }, text);
+  const copy = button("Copy", async () => {
+    getSelection()?.selectAllChildren(code);
+    await navigator.clipboard?.writeText(text);
+    toast(navigator.clipboard ? "Copied." : "Press Ctrl+C to copy.");
+  });
+  return h("div", { class: "command" }, code, copy);
+}
+
+export interface Dialog {
+  title: string;
+  body: Child;
+  confirm: string;
+  danger?: boolean;
+  wide?: boolean;
+  /** The dialog cannot be cancelled. */
+  required?: boolean;
+  /** Runs on confirmation. If it throws, the dialog shows the error and stays open. */
+  action?: () => Promise<unknown>;
+}
+
+/** Shows a modal form, and says whether it was confirmed. */
+export function dialog(options: Dialog): Promise<boolean> {
+  const id = `dialog-${++ids}`;
+  const error = h("div");
+  const confirm = h("button", { class: options.danger ? "danger" : "primary" }, options.confirm);
+  let confirmed = false;
+  const onsubmit = async (event: Event) => {
+    event.preventDefault();
+    if (confirm.ariaBusy) return;
+    confirm.ariaBusy = "true";
+    fill(error);
+    try {
+      await options.action?.();
+      confirmed = true;
+      element.close();
+    } catch (cause) {
+      fill(error, problem(cause));
+    }
+    confirm.ariaBusy = null;
+  };
+  const cancel = () => element.close();
+  const element: HTMLDialogElement = h(
+    "dialog",
+    { "aria-labelledby": id, class: options.wide && "wide" },
+    h(
+      "form",
+      { onsubmit },
+      h("h2", { id }, options.title),
+      h("div", { class: "stack" }, options.body),
+      error,
+      h("div", { class: "row" }, !options.required && button("Cancel", cancel), confirm),
+    ),
+  );
+  document.body.append(element);
+  element.showModal();
+  // A dialog belongs to its view, which the Back button can replace.
+  if (!options.required) addEventListener("hashchange", cancel);
+  return new Promise((resolve) => {
+    element.addEventListener("close", () => {
+      if (options.required && !confirmed) return element.showModal();
+      removeEventListener("hashchange", cancel);
+      element.remove();
+      resolve(confirmed);
+    });
+  });
+}
+
+/** The status of a response. Only failures have a colour. */
+export function statusBadge(status: number): HTMLElement {
+  return badge(status, status >= 500 ? "bad" : status >= 400 ? "warn" : undefined);
+}

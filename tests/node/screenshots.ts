@@ -1,0 +1,96 @@
+// Makes the images of docs/dashboard.md from a real gateway with a small shop: `just screenshots`. It takes five
+// minutes, so that the charts are full.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+import { configured } from "./gateway.js";
+import * as world from "./world.js";
+
+const SECONDS = Number(process.env.SECONDS_OF_TRAFFIC ?? 300);
+const FOLDER = "../../docs/images";
+
+const price = (discount: string) => `import type { Context } from "dgate";
+
+export function requestHandler(ctx: Context) {
+  const item = Number(ctx.params.item);
+  const price = 100 + item;
+  console.log("price of", item);
+  return { item, price${discount} };
+}
+`;
+
+/** The share of the traffic that has passed. The checkout has an outage at two thirds. */
+let passed = 0;
+const upstream = await world.listen(async (req: IncomingMessage, res: ServerResponse) => {
+  const isOut = req.url?.startsWith("/checkout") && passed > 0.62 && passed < 0.74;
+  await sleep(4 + Math.random() ** 4 * 40 + (isOut ? 50 : 0));
+  if (isOut && Math.random() < 0.7) return res.destroy();
+  res.writeHead(req.url?.endsWith("/0") ? 404 : 200).end("{}");
+});
+
+const gateway = await configured();
+const apply = (message: string, bundle: object) => gateway.api("POST", `apply?message=${message}`, bundle);
+await apply("Open the shop", {
+  services: ["catalog", "orders"].map((name) => ({ name, urls: [upstream.url] })),
+  modules: [{ name: "price", source: price("") }],
+  routes: [
+    { name: "products", paths: ["/products/{id}"], service: "catalog" },
+    { name: "search", paths: ["/search"], service: "catalog" },
+    { name: "price", paths: ["/price/{item}"], modules: ["price"] },
+    { name: "carts", paths: ["/checkout/{cart}"], methods: ["GET"], service: "orders" },
+  ],
+});
+await apply("Accept payments", {
+  routes: [
+    {
+      name: "checkout",
+      paths: ["/checkout/{cart}"],
+      methods: ["POST"],
+      service: "orders",
+      plugins: [{ name: "request-id", config: {} }],
+    },
+  ],
+});
+await apply("Fail sooner if orders is slow", {
+  services: [{ name: "orders", urls: [upstream.url], timeouts: { request: "5s" } }],
+});
+await gateway.api("POST", "rollout", {
+  message: "Give a discount",
+  steps: ["25%", "50%"],
+  interval: "10m",
+  sticky: "none",
+  changes: { modules: [{ name: "price", source: price(": price * 0.9") }] },
+});
+
+const paths = ["products", "products", "products", "products", "search", "search", "price", "price", "checkout"];
+for (const start = Date.now(); passed < 1; passed = (Date.now() - start) / 1000 / SECONDS) {
+  const path = paths[Math.floor(Math.random() * paths.length)];
+  const url = `${gateway.proxy}/${path}${path === "search" ? "" : `/${Math.floor(Math.random() * 20)}`}`;
+  void fetch(url, { method: path === "checkout" ? "POST" : "GET" }).then((response) => response.text());
+  await sleep(30 + 8 * Math.sin(passed * 7));
+}
+
+const browser = await world.browser();
+const shots = [
+  ["overview", "overview", 760, "light"],
+  ["logs", "logs", 440, "dark"],
+  ["explain", "explain?method=POST&url=http://shop.example.com/checkout/7", 640, "light"],
+  ["revision", "revisions/3", 400, "light"],
+  ["rollout", "rollouts/1", 720, "dark"],
+  ["module", "modules/default/price", 640, "light"],
+] as const;
+for (const [name, view, height, colorScheme] of shots) {
+  const page = await browser.newPage({ viewport: { width: 1200, height }, colorScheme });
+  await page.goto(`${gateway.admin}/#/${view}`, { waitUntil: "load" });
+  await page.waitForSelector("h1");
+  if (name === "module") {
+    await page.getByLabel("URL").fill("/price/7");
+    await page.getByRole("button", { name: "Send" }).click();
+  }
+  await sleep(1500);
+  await page.screenshot({ path: `${FOLDER}/dashboard-${name}.png` });
+  await page.close();
+}
+await browser.close();
+await gateway.close();
+upstream.close();
