@@ -145,7 +145,9 @@ async fn the_router_requires_the_described_access() {
         assert_eq!(answer.status != 401, is_public, "{method} {path}");
         assert_eq!(is_public, matches!(&*path, "/healthz" | "/readyz"));
         let answer = call(process.admin_addr(), &method, &path, &key, None).await;
-        assert_eq!(answer.status == 403, method != "GET", "{method} {path}");
+        let reads = ["/api/v1/explain", "/api/v1/check/"];
+        let is_read = method == "GET" || reads.iter().any(|start| path.starts_with(start));
+        assert_eq!(answer.status == 403, !is_read, "{method} {path}");
     }
 }
 
