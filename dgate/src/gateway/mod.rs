@@ -13,6 +13,8 @@ mod client_ip;
 pub(crate) mod debug_token;
 mod declared;
 mod error;
+#[cfg(feature = "admin")]
+mod explain;
 mod geoip;
 mod ingress;
 mod layers;

@@ -17,6 +17,7 @@ mod span;
 use crate::body::{Body, BoxError, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, random_u128, write_hex};
+use crate::metrics::Head;
 use crate::pipeline::Inner;
 use crate::reply::{problem, problem_exposed};
 use crate::timeline::{self, Tracer};
@@ -262,6 +263,7 @@ pub struct Record {
     exposed: bool,
     /// The server drops the body of the response, because the method is HEAD.
     bodiless: bool,
+    head: Head,
     access: Option<Box<AccessRecord>>,
     /// The method and the path for the record of a failure, if there is no access record.
     line: Option<Box<str>>,
@@ -282,6 +284,7 @@ impl Record {
             written: false,
             exposed: false,
             bodiless: req.method() == Method::HEAD,
+            head: Head::default(),
             line: access.is_none().then(line),
             access,
         }
@@ -314,6 +317,7 @@ impl Record {
             written: true,
             exposed: false,
             bodiless: false,
+            head: Head::default(),
             access: None,
             line: None,
         }
@@ -363,6 +367,7 @@ impl Record {
         let status = response.status();
         let exact = response.body().size_hint().exact();
         let expected = exact.or_else(|| self.declared_length(&response));
+        self.head = Head::of(&response, self.ctx.started());
         if !self.written && response.body().is_end_stream() {
             self.write(status, 0, error);
         }
@@ -431,7 +436,9 @@ impl Record {
         of_candidate
             .or(route.map(|r| &r.metrics))
             .unwrap_or(&UNROUTED)
-            .ended(status, bytes, latency, error, || ctx.exemplar());
+            .ended(status, bytes, self.head.until(latency), error, || {
+                ctx.exemplar()
+            });
         ctx.count_for_consumer(status);
         let outcome = || Outcome {
             status,
@@ -518,6 +525,9 @@ impl http_body::Body for Recorded {
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
                     self.bytes += data.len() as u64;
+                } else if let (Some(trailers), Some(done)) = (frame.trailers_ref(), &mut self.done)
+                {
+                    done.record.head.trailers(trailers);
                 }
             }
             Some(Err(cause)) => {
