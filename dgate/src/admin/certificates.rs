@@ -7,6 +7,9 @@ use crate::resource::{Kind, Spec, rfc3339};
 use crate::snapshot::certificates::{Facts, Served};
 use time::OffsetDateTime;
 
+/// A certificate that expires within this time needs a successor.
+const SOON: time::Duration = time::Duration::days(30);
+
 fn status(name: &str, source: CertificateSource, facts: Option<&Facts>) -> CertificateStatus {
     CertificateStatus {
         name: name.to_owned(),
@@ -58,7 +61,7 @@ pub(super) fn all(gateway: &DGate) -> Vec<CertificateStatus> {
 }
 
 #[cfg(feature = "cli")]
-fn automatic(gateway: &DGate) -> impl Iterator<Item = crate::acme::Status> {
+pub(super) fn automatic(gateway: &DGate) -> impl Iterator<Item = crate::acme::Status> {
     gateway.acme().into_iter().flat_map(|acme| acme.statuses())
 }
 
@@ -128,6 +131,22 @@ pub(crate) fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
         }
     }
     all
+}
+
+/// Those of [`configured`] and of the cluster that expire within 30 days, or have expired.
+pub(crate) fn expiring(gateway: &DGate, status: &Status) -> Vec<Configured> {
+    let all = configured(gateway, status).into_iter();
+    #[cfg(all(feature = "cli", feature = "cluster"))]
+    let all = all.chain(gateway.cluster().and_then(|node| {
+        Some(Configured {
+            place: "cluster.tls",
+            namespace: String::new(),
+            name: String::new(),
+            not_after: OffsetDateTime::from_unix_timestamp(node.first_expiry()?).ok()?,
+        })
+    }));
+    let now = OffsetDateTime::now_utc();
+    all.filter(|one| one.not_after - now < SOON).collect()
 }
 
 /// Sets the time at which each certificate expires.

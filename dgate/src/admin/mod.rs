@@ -8,8 +8,11 @@ mod blocking;
 mod call;
 #[cfg(feature = "tls")]
 mod certificates;
+#[cfg(feature = "js")]
+mod dashboard;
 mod endpoint;
 pub(crate) mod endpoints;
+mod figures;
 mod listener;
 mod logs;
 pub(crate) mod messages;
@@ -21,6 +24,8 @@ mod query;
 mod rest;
 mod router;
 mod running;
+#[cfg(feature = "js")]
+mod sandbox;
 mod status;
 #[cfg(feature = "cli")]
 mod status_listener;
@@ -35,8 +40,10 @@ pub(crate) use logs::Line as LogLine;
 pub use logs::LogLayer;
 pub use logs::LogRing;
 pub use metrics::Metrics;
+#[cfg(feature = "telemetry")]
+pub(crate) use metrics::{MetricSource, Reading, Sample};
 pub use running::Running;
-pub(crate) use status::Status;
+pub(crate) use status::{Role, Status};
 #[cfg(feature = "cli")]
 pub(crate) use status_listener::StatusListener;
 
@@ -226,6 +233,8 @@ impl Admin {
             return Err(exposed());
         }
         warn(&policy.config, address);
+        #[cfg(feature = "js")]
+        dashboard::announce(&policy.config, address);
         // Starts the metrics with the gateway, not with its first request.
         dgate_core::metrics::since();
         let policy = Arc::new(ArcSwap::from_pointee(policy));
@@ -241,6 +250,8 @@ impl Admin {
             logs: self.logs.unwrap_or_default(),
             closed,
         };
+        status.add_listener(Role::Admin, listener.address(), tls.is_some());
+        status.keep_history().map_err(StartError::io(what.clone()))?;
         status.certificate.set(tls);
         let tls = status.certificate.clone();
         let task = tokio::spawn(listener::serve(listener, tls.clone(), None, router(shared)));

@@ -1,13 +1,21 @@
 //! What the process knows about itself beyond the gateway. The Admin API and the status listener report the same.
 
+use super::figures::History;
 use super::listener::Certificate;
+use super::messages::{
+    CertificateAlert, EndpointDown, OpenCircuit, OpenListener, ResourceCounts, Shortened,
+    StatusProblem,
+};
 use super::pollers::Pollers;
+use super::problem::Refusal;
+use crate::server::Server;
 use axum::extract::Request;
 use http::StatusCode;
 use parking_lot::Mutex;
+use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 #[derive(Default)]
@@ -19,10 +27,84 @@ pub(crate) struct Status {
     pub(super) reload: Mutex<Option<String>>,
     /// The certificate of the Admin API.
     pub(super) certificate: Arc<Certificate>,
+    /// The last survey of a large configuration.
+    pub(super) survey: Mutex<Option<Arc<Survey>>>,
+    listeners: Mutex<Vec<(Role, String, bool)>>,
+    history: OnceLock<Arc<History>>,
     pollers: Pollers,
 }
 
+/// The parts of the status whose cost grows with the configuration.
+pub(super) struct Survey {
+    pub(super) at: Instant,
+    pub(super) revision: u64,
+    pub(super) resources: ResourceCounts,
+    pub(super) endpoints_down: Shortened<EndpointDown>,
+    pub(super) open_circuits: Shortened<OpenCircuit>,
+    pub(super) certificates: Shortened<CertificateAlert>,
+    /// Those of the complete lists.
+    pub(super) problems: Vec<StatusProblem>,
+}
+
+/// What a listener serves.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    Proxy,
+    Admin,
+    #[cfg(feature = "cli")]
+    Status,
+    #[cfg(all(feature = "cli", feature = "cluster"))]
+    Cluster,
+}
+
 impl Status {
+    /// The status of a process with this proxy.
+    pub(crate) fn of(server: &Server) -> Arc<Self> {
+        let status = Arc::new(Self::default());
+        for (address, tls) in server.listeners() {
+            status.add_listener(Role::Proxy, address, tls);
+        }
+        status
+    }
+
+    pub(crate) fn add_listener(&self, role: Role, address: impl Display, tls: bool) {
+        let mut listeners = self.listeners.lock();
+        listeners.push((role, address.to_string(), tls));
+        listeners.sort_by_key(|(role, ..)| *role);
+    }
+
+    pub(super) fn listeners(&self) -> Vec<OpenListener> {
+        let describe = |(role, address, tls): &(Role, String, bool)| {
+            let (one, two) = ("http/1.1", if *tls { "h2" } else { "h2c" });
+            let (role, protocols) = match role {
+                Role::Proxy => ("proxy", vec![one, two]),
+                Role::Admin => ("admin", vec![one]),
+                #[cfg(feature = "cli")]
+                Role::Status => ("status", vec![one]),
+                #[cfg(all(feature = "cli", feature = "cluster"))]
+                Role::Cluster => ("cluster", vec![two]),
+            };
+            OpenListener {
+                role: role.to_owned(),
+                address: address.clone(),
+                tls: *tls,
+                protocols: protocols.into_iter().map(str::to_owned).collect(),
+            }
+        };
+        self.listeners.lock().iter().map(describe).collect()
+    }
+
+    /// Starts to collect the figures of recent requests. Only the Admin API needs them.
+    pub(super) fn keep_history(&self) -> std::io::Result<()> {
+        let _ = self.history.set(History::shared()?);
+        Ok(())
+    }
+
+    pub(super) fn history(&self) -> Result<&Arc<History>, Refusal> {
+        let none = || Refusal::not_found("only the Admin API has figures");
+        self.history.get().ok_or_else(none)
+    }
+
     /// Makes `/readyz` report that the gateway is shutting down.
     pub(crate) fn set_draining(&self) {
         self.draining.store(true, Relaxed);

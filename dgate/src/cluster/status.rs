@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     /// The number of voters that answer and can write their log, and the number of all voters.
-    fn voters(&self) -> (usize, usize) {
+    pub(crate) fn voters(&self) -> (usize, usize) {
         let voters: Vec<u64> = self.members().voter_ids().collect();
         let (is_halted, seen) = (self.is_halted(), self.seen.lock());
         let works = |id: &&u64| match **id == self.id {
@@ -179,6 +179,22 @@ impl Cluster {
             .saturating_sub(applied)
     }
 
+    /// The role of this node.
+    pub(crate) fn role(&self) -> String {
+        self.own_status().role
+    }
+
+    /// The number of nodes.
+    pub(crate) fn node_count(&self) -> usize {
+        self.members().nodes().count()
+    }
+
+    /// The id of the leader, if it has a majority.
+    pub(crate) fn working_leader(&self) -> Option<u64> {
+        let leader = self.leader().map(|(id, _)| id);
+        leader.filter(|_| self.has_leader())
+    }
+
     /// This node, for `/readyz`.
     pub(crate) fn summary(&self) -> Json {
         let own = self.own_status();
@@ -213,7 +229,7 @@ impl Cluster {
         metrics::gauge!("dgate_cluster_applied_revision").set(own.applied_revision as f64);
         metrics::gauge!("dgate_cluster_leader").set(is("leader"));
         metrics::gauge!("dgate_cluster_lag_entries").set(self.lag(own.applied) as f64);
-        metrics::gauge!("dgate_cluster_nodes").set(self.members().nodes().count() as f64);
+        metrics::gauge!("dgate_cluster_nodes").set(self.node_count() as f64);
         let (working, all) = self.voters();
         metrics::gauge!("dgate_cluster_voters").set(all as f64);
         metrics::gauge!("dgate_cluster_reachable_voters").set(working as f64);
@@ -261,15 +277,12 @@ impl Cluster {
                 "problem": seen.error.as_ref().or_else(|| status?.problem.as_ref()),
             }))
         });
-        let leader = self
-            .leader()
-            .map(|(id, _)| id)
-            .filter(|_| self.has_leader());
+        let leader = self.working_leader();
         json!({"nodes": nodes.collect::<Vec<_>>(), "leader": leader, "problem": self.why_no_changes()})
     }
 
     /// Why the cluster accepts no changes, as far as this node can tell.
-    fn why_no_changes(&self) -> Option<String> {
+    pub(crate) fn why_no_changes(&self) -> Option<String> {
         if !self.machine.has_state() || !self.belongs() {
             return self.why_not_ready();
         }

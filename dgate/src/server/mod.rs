@@ -67,6 +67,9 @@ pub struct Server {
     bounds: Arc<Bounds>,
     addresses: Vec<SocketAddr>,
     bound: Vec<Address>,
+    /// Whether each of them has TLS.
+    #[cfg(feature = "admin")]
+    secure: Vec<bool>,
     /// The files of the unix sockets that this server has created.
     files: Vec<SocketFile>,
     workers: Vec<JoinHandle<()>>,
@@ -109,6 +112,16 @@ pub(crate) struct Listen {
     pub(crate) tls: Option<Tls>,
 }
 
+#[cfg(feature = "admin")]
+impl Listen {
+    fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+}
+
 impl Server {
     /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
     pub(crate) fn open(
@@ -128,6 +141,8 @@ impl Server {
         let mut default = None;
         let mut sockets: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
         let wanted: Vec<_> = listen.iter().map(|one| one.address.socket_addr()).collect();
+        #[cfg(feature = "admin")]
+        let secure = listen.iter().map(Listen::has_tls).collect();
         for one in listen {
             let only_v6 = beside_v4(one.address.socket_addr(), &wanted);
             let bound = match inherited.take(&one.address) {
@@ -169,6 +184,8 @@ impl Server {
             bounds,
             addresses: addresses.iter().map(Address::socket_addr).collect(),
             bound: addresses,
+            #[cfg(feature = "admin")]
+            secure,
             files,
             workers: threads,
             _watchdog: watchdog,
@@ -190,6 +207,12 @@ impl Server {
     /// Like [`Self::addresses`], with the paths of unix sockets.
     pub(crate) fn bound(&self) -> &[Address] {
         &self.bound
+    }
+
+    /// Each of [`Self::bound`], and whether it has TLS.
+    #[cfg(feature = "admin")]
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
+        self.bound.iter().zip(self.secure.iter().copied())
     }
 
     /// Number of open connections.

@@ -13,14 +13,14 @@ use super::site::{self, Site};
 use super::watch::Watch;
 use super::{Builder, cautions, control_runtime, demo, in_thread, logging, notify, orphans};
 use crate::acme;
-use crate::admin::{Admin, LogRing, Status, StatusListener};
+use crate::admin::{Admin, LogRing, Role, Status, StatusListener};
 use crate::config::{Config, Files, Limit, Loaded, Node};
 use crate::gateway::{Declared, StartError, apply_bundle};
 use crate::server::acceptor::{Address, Listener};
-use crate::server::{Inherited, Listen, Server};
+use crate::server::{Inherited, Server};
 use sd_notify::NotifyState;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
@@ -147,6 +147,8 @@ impl Builder {
             tracing::warn!("no certificates are ordered, because nothing is stored");
         }
         let of_acme = of_acme.filter(|_| config.storage.is_some());
+        #[cfg(feature = "telemetry")]
+        let of_telemetry = super::telemetry::read(&loaded)?;
         warn_of_timeouts(&config);
         for caution in config.proxy.cautions() {
             tracing::warn!("{}", caution.detail);
@@ -164,6 +166,7 @@ impl Builder {
             .filter(|address| inherited.unused().all(|other| other != *address))
             .and_then(|address| Listener::bind(address).ok());
         let status_address = status_address.filter(|_| early.is_none());
+        let early_address = early.as_ref().map(|listener| listener.address().clone());
         if let (Some(endpoints), Some(listener)) = (&mut status_listener, early) {
             endpoints.listen(listener);
         }
@@ -229,18 +232,29 @@ impl Builder {
         // Before the first request, which may write documents.
         #[cfg(feature = "cluster")]
         let cluster = start_cluster(&gateway, &config, &base).await?;
-        let scheme = |one: &Listen| if one.tls.is_some() { "https" } else { "http" };
-        let schemes: Vec<_> = listen.iter().map(scheme).collect();
         let unused = inherited.unused().count();
         let server = Server::start_held(&gateway, listen, config.proxy.workers, &mut inherited)?;
-        let is_activated = unused - inherited.unused().count() == schemes.len();
+        let is_activated = unused - inherited.unused().count() == server.bound().len();
         // After the ports are open, because the authority connects to them. Before the first handshake.
         let mut automatic = Automatic::default();
         automatic.configure(&gateway, of_acme).await?;
+        let status = Status::of(&server);
+        #[cfg(feature = "telemetry")]
+        let mut telemetry =
+            super::telemetry::Telemetry::start(of_telemetry, &gateway, &status, &lines);
         server.release();
         #[cfg(feature = "js")]
         gateway.control().run_schedules();
-        let status = Arc::<Status>::default();
+        if let Some(address) = early_address
+            .as_ref()
+            .or(late.as_ref().map(Listener::address))
+        {
+            status.add_listener(Role::Status, address, false);
+        }
+        #[cfg(feature = "cluster")]
+        if let Some(settings) = config.cluster.as_ref().filter(|_| cluster.is_some()) {
+            status.add_listener(Role::Cluster, settings.listen, settings.tls.is_some());
+        }
         if let Some(conflict) = gateway.control().conflict() {
             status.set_reload(Err(conflict.clone()));
         }
@@ -262,7 +276,8 @@ impl Builder {
         let _expiries = super::expiry::watch(gateway.clone(), status.clone());
         let reloads = ReloadSocket::open();
         cautions::warn_of_missing_certificate(&config, &gateway.control().state());
-        for (address, scheme) in server.bound().iter().zip(schemes) {
+        for (address, tls) in server.listeners() {
+            let scheme = if tls { "https" } else { "http" };
             tracing::info!(scheme, %address, "proxy listens");
         }
         if let Some(admin) = &admin {
@@ -296,6 +311,8 @@ impl Builder {
             admin: admin.as_ref().filter(|_| !admin_is_own),
             status: &status,
             automatic,
+            #[cfg(feature = "telemetry")]
+            telemetry: &mut telemetry,
             #[cfg(feature = "cluster")]
             pending,
             watch,
@@ -328,7 +345,10 @@ impl Builder {
             #[cfg(feature = "cluster")]
             cluster,
         };
-        Ok(shutdown.run(&mut signals.int).await)
+        let deadline = shutdown.run(&mut signals.int).await;
+        #[cfg(feature = "telemetry")]
+        telemetry.end(deadline).await;
+        Ok(deadline)
     }
 }
 

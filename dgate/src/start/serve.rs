@@ -31,7 +31,7 @@ impl Builder {
         let workers = gateway.settings().workers;
         let server = Server::start_all(&gateway, listen, workers, &mut Inherited::none())?;
         #[cfg(feature = "admin")]
-        let status = std::sync::Arc::<crate::admin::Status>::default();
+        let status = crate::admin::Status::of(&server);
         #[cfg(feature = "admin")]
         let admin = match admin {
             Some(admin) => Some(admin.start_on(&gateway, None, status.clone()).await?),

@@ -25,6 +25,12 @@ async fn a_broken_name_waits_until_it_is_changed_and_delays_no_other() {
         table.contains("failed") && table.contains("old.test: HTTP-01"),
         "{table}"
     );
+    let overview = dgate(world.process(), &["status"]).stdout;
+    assert!(
+        overview.starts_with("1 problem: 1 certificate cannot be ordered\n")
+            && overview.contains("old.test: HTTP-01"),
+        "{overview}"
+    );
 
     world.start();
     assert_eq!(

@@ -209,6 +209,11 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
     let (_, gone) = nodes.remove(at);
     let place = gone.kill();
     change(&nodes[0].1, "namespace/after", json!({"tags": ["x"]})).await;
+    poll_until(DEADLINE, "the lost voter in the status", async || {
+        let status = ask(&nodes[0].1, "GET", "status", None).await.json();
+        status["summary"] == "1 problem: 1 voter is unavailable"
+    })
+    .await;
     // A read with `consistent` sees it on the other node.
     let path = "namespace/after?consistent=true";
     assert_eq!(insist(&nodes[1].1, "GET", path, None).await.status, 200);
@@ -235,6 +240,12 @@ async fn three_nodes_share_their_state_and_survive_the_loss_of_the_leader() {
         ready.status == 200 && ready.text().contains("2 of 3 voters are unreachable")
     })
     .await;
+    let status = ask(&back, "GET", "status", None).await.json();
+    assert_eq!(
+        status["summary"],
+        "1 problem: the cluster accepts no changes"
+    );
+    assert_eq!(status["cluster"]["reachable_voters"], 1);
 }
 
 #[tokio::test]

@@ -400,6 +400,7 @@ fn help_matches_the_golden_file() {
         &["rollback", "--help"],
         &["export", "--help"],
         &["logs", "--help"],
+        &["status", "--help"],
         &["stats", "--help"],
         &["healthcheck", "--help"],
         &["completions", "--help"],

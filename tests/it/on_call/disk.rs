@@ -108,6 +108,8 @@ async fn survives(disk: &Disk, fail: impl Fn(), repair: impl Fn(), status: u16) 
     }
     let ready = get(process.admin_addr(), "/readyz").await;
     assert!(ready.status == 200 && ready.json()["checks"]["storage"].is_string());
+    let summary = get(process.admin_addr(), "/api/v1/status").await.json()["summary"].take();
+    assert_eq!(summary, "1 problem: the storage refuses writes");
     let second = disk.place("hi");
     let second = second.variable("DGATE_STORAGE__LOCK_TIMEOUT", "10ms");
     assert!(second.run(&["serve"]).stderr.contains("is in use"));

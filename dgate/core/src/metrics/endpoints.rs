@@ -1,16 +1,21 @@
 //! The metrics of a service: of its endpoints, its circuit breakers and its host names.
 
 use super::family::{Family, labels};
-use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, tally};
+use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, recent, tally};
 use http::StatusCode;
 use metrics::{Counter, Histogram, Label, counter, gauge, histogram};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const KEYS: [&str; 3] = ["namespace", "service", "endpoint"];
 /// The index of attempts without a response.
 const FAILED: usize = CLASSES.len();
+/// An endpoint is unreachable after this number of attempts in a row without a response. One slow path is not enough.
+const MISSES: u32 = 3;
+/// Attempts that are older say nothing about an endpoint.
+const REMEMBERED: Duration = Duration::from_secs(300);
 
 static ENDPOINTS: Family<EndpointMetrics> = Family::new();
 static BREAKERS: Family<BreakerMetrics> = Family::new();
@@ -23,6 +28,10 @@ pub(crate) struct EndpointMetrics {
     tally: Option<Arc<Tally>>,
     requests: [OnceLock<Counter>; FAILED + 1],
     duration: OnceLock<Histogram>,
+    /// Whether the last attempt has got a response. Only changes are written, because all workers read it.
+    responds: AtomicBool,
+    /// The number of attempts in a row without a response, and the time of the last one. `None` before the first attempt.
+    misses: Mutex<Option<(u32, Instant)>>,
 }
 
 impl EndpointMetrics {
@@ -44,6 +53,14 @@ impl EndpointMetrics {
     /// Records a response, with the time until its head.
     pub(crate) fn answered(&self, status: StatusCode, latency: Duration) {
         self.count(class_of(status), latency);
+        if class_of(status) == 5 {
+            recent::upstream_error();
+        }
+        if !self.responds.load(Relaxed) {
+            let mut misses = self.misses.lock();
+            self.responds.store(true, Relaxed);
+            *misses = Some((0, Instant::now()));
+        }
         if let Some(tally) = &self.tally {
             tally.answered(status, latency);
         }
@@ -52,6 +69,8 @@ impl EndpointMetrics {
     /// Records an attempt without a response.
     pub(crate) fn failed(&self, latency: Duration) {
         self.count(FAILED, latency);
+        // An endpoint that has never responded probably has a wrong address.
+        self.missed(MISSES);
         if let Some(tally) = &self.tally {
             tally.ended(false, latency);
         }
@@ -61,6 +80,23 @@ impl EndpointMetrics {
     #[cold]
     pub(crate) fn unanswered(&self, waited: Duration) {
         self.count(FAILED, waited);
+        self.missed(1);
+    }
+
+    /// `first` is how much the very first attempt counts.
+    #[cold]
+    fn missed(&self, first: u32) {
+        recent::upstream_error();
+        let mut misses = self.misses.lock();
+        self.responds.store(false, Relaxed);
+        let count = misses.map_or(first, |(count, _)| count.saturating_add(1));
+        *misses = Some((count, Instant::now()));
+    }
+
+    fn is_unreachable(&self) -> bool {
+        let misses = *self.misses.lock();
+        misses.is_some_and(|(count, last)| count >= MISSES && last.elapsed() < REMEMBERED)
+            && *self.names[2] != *Self::DYNAMIC
     }
 
     #[inline]
@@ -134,6 +170,18 @@ impl NameMetrics {
     pub(crate) fn set_unresolved(&self, unresolved: bool) -> bool {
         self.unresolved.swap(unresolved, Relaxed) != unresolved
     }
+}
+
+/// The endpoints whose last attempts have got no response, also those without health checks.
+pub fn unreachable_endpoints() -> Vec<Names> {
+    let found = (ENDPOINTS.living().into_iter()).filter(|endpoint| endpoint.is_unreachable());
+    found.map(|endpoint| endpoint.names.clone()).collect()
+}
+
+/// The host names of services that DNS does not know.
+pub fn unresolved_hosts() -> Vec<Names> {
+    let found = (HOSTS.living().into_iter()).filter(|host| host.unresolved.load(Relaxed));
+    found.map(|host| host.names.clone()).collect()
 }
 
 /// Lets the counters of errors and openings start at 0, and sets the gauges of names.

@@ -5,7 +5,10 @@ mod consumers;
 mod endpoints;
 mod exemplars;
 mod family;
+mod fault;
+mod latencies;
 mod plugins;
+mod recent;
 mod routes;
 mod tally;
 mod watch;
@@ -18,9 +21,18 @@ pub use watch::{Seen, Watched, watch, watched};
 pub(crate) use {
     consumers::ConsumerMetrics,
     endpoints::{BreakerMetrics, EndpointMetrics, NameMetrics},
+    recent::Head,
 };
 #[doc(hidden)]
-pub use {exemplars::Exemplar, family::Family, routes::exemplars};
+pub use {
+    endpoints::{unreachable_endpoints, unresolved_hosts},
+    exemplars::Exemplar,
+    family::Family,
+    fault::Fault,
+    latencies::Latencies,
+    recent::{Reader, Traffic},
+    routes::exemplars,
+};
 
 /// The names of a subject: its namespace, its name, and a third name that depends on the kind.
 pub type Names = [std::sync::Arc<str>; 3];
@@ -46,6 +58,17 @@ const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The index in [`CLASSES`].
 fn class_of(status: http::StatusCode) -> usize {
     usize::from(status.as_u16() / 100).min(5)
+}
+
+/// The number of this thread among those that count. It chooses memory that other threads rarely write.
+#[inline]
+fn thread() -> usize {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        static MINE: usize = NEXT.fetch_add(1, Relaxed);
+    }
+    MINE.with(|mine| *mine)
 }
 
 /// The reason for an upload that was cut off after its response.

@@ -2,6 +2,7 @@
 
 use super::exemplars::{Exemplar, Exemplars};
 use super::family::{Family, labels};
+use super::recent::{self, Timing};
 use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
 use http::StatusCode;
@@ -38,6 +39,8 @@ pub struct RouteMetrics(Arc<Routed>);
 /// The handles that stay if the route gets another service.
 #[derive(Default)]
 struct Route {
+    /// Unique in this process, and quicker to compare than the names.
+    id: u64,
     names: Names,
     requests: [OnceLock<Counter>; CLASSES.len()],
     duration: OnceLock<Histogram>,
@@ -72,7 +75,9 @@ impl RouteMetrics {
     }
 
     fn of(names: Names, service: Arc<str>) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
         let route = ROUTES.get(names, |names| Route {
+            id: NEXT.fetch_add(1, Relaxed),
             names,
             ..Route::default()
         });
@@ -118,11 +123,13 @@ impl RouteMetrics {
         &self,
         status: StatusCode,
         bytes: u64,
-        latency: Duration,
+        timing: impl Into<Timing>,
         error: Option<ErrorKind>,
         trace_id: impl FnOnce() -> Option<[u8; 32]>,
     ) {
-        self.0.answered(status, bytes, latency, trace_id);
+        let (route, timing): (_, Timing) = (&self.0.route, timing.into());
+        self.0.answered(status, bytes, timing.whole, trace_id);
+        recent::request((route.id, &route.names), status, error, &timing);
         if let Some(kind) = error {
             self.0.errors(kind).increment(1);
         }

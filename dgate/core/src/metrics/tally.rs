@@ -13,22 +13,20 @@
 //! }
 //! let counts = tally.read();
 //! assert_eq!(counts.total(), 100);
-//! assert!((0.8..1.2).contains(&(counts.quantile(0.5).unwrap() / 0.050)));
+//! assert!((0.97..=1.0).contains(&(counts.quantile(0.5).unwrap() / 0.050)));
 //! ```
 
-use super::Names;
 use super::family::Pruning;
+use super::latencies::{DOUBLINGS, FINE, Latencies, bucket};
+use super::{Names, thread};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// Number of threads with their own share. Further threads use these shares too.
 const SHARES: usize = 16;
-/// Four per doubling of the latency in microseconds, so quantiles are accurate to 12 %. The last one includes
-/// everything above a minute.
-const BUCKETS: usize = 27 * 4;
 /// No response; 1xx to 5xx; success, for subjects without a status.
 const CLASSES: usize = 7;
 const DONE: usize = 6;
@@ -68,8 +66,13 @@ pub fn tally(subject: Subject, namespace: &str, name: &str, part: &str) -> Arc<T
 pub fn tallies(subject: Subject) -> Vec<(Names, Counts)> {
     let known = KNOWN.lock();
     let of_subject = known.0.iter().filter(|((is, _), _)| *is == subject);
-    of_subject
-        .map(|((_, names), tally)| (names.clone(), tally.read()))
+    let found: Vec<_> = of_subject
+        .map(|((_, names), tally)| (names.clone(), tally.clone()))
+        .collect();
+    // The first request of a route waits for this lock.
+    drop(known);
+    (found.into_iter())
+        .map(|(names, tally)| (names, tally.read()))
         .collect()
 }
 
@@ -86,10 +89,12 @@ pub struct Tally {
 }
 
 /// The counts of one thread, on a cache line of their own (64 or 128 bytes).
+#[derive(Default)]
 #[repr(align(128))]
 struct Share {
     classes: [AtomicU64; CLASSES],
-    buckets: [AtomicU64; BUCKETS],
+    /// The buckets of each doubling of the latency. Most subjects use only a few.
+    doublings: [OnceLock<Box<[AtomicU64; FINE]>>; DOUBLINGS],
 }
 
 impl Tally {
@@ -104,14 +109,11 @@ impl Tally {
     }
 
     fn note(&self, class: usize, latency: Duration) {
-        let share = self.shares[share()].get_or_init(|| {
-            Box::new(Share {
-                classes: [const { AtomicU64::new(0) }; CLASSES],
-                buckets: [const { AtomicU64::new(0) }; BUCKETS],
-            })
-        });
+        let share = self.shares[thread() % SHARES].get_or_init(Box::default);
         share.classes[class].fetch_add(1, Relaxed);
-        share.buckets[bucket(latency)].fetch_add(1, Relaxed);
+        let bucket = bucket(latency);
+        let doubling = share.doublings[bucket / FINE].get_or_init(Box::default);
+        doubling[bucket % FINE].fetch_add(1, Relaxed);
     }
 
     /// The current totals.
@@ -121,45 +123,20 @@ impl Tally {
             for (sum, part) in counts.classes.iter_mut().zip(&share.classes) {
                 *sum += part.load(Relaxed);
             }
-            for (sum, part) in counts.buckets.iter_mut().zip(&share.buckets) {
-                *sum += part.load(Relaxed);
-            }
+            counts.latencies.add(&share.latencies());
         }
         counts
     }
 }
 
-fn share() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    thread_local! {
-            static MINE: usize = NEXT.fetch_add(1, Relaxed) % SHARES;
+impl Share {
+    fn latencies(&self) -> Latencies {
+        let all = self.doublings.iter().enumerate();
+        let used = all.filter_map(|(at, doubling)| Some((at * FINE, doubling.get()?)));
+        Latencies::of(used.flat_map(|(first, buckets)| {
+            (first..).zip(buckets.iter().map(|count| count.load(Relaxed)))
+        }))
     }
-    MINE.with(|mine| *mine)
-}
-
-fn bucket(latency: Duration) -> usize {
-    let micros = u64::try_from(latency.as_micros())
-        .unwrap_or(u64::MAX)
-        .max(1);
-    let power = micros.ilog2() as usize;
-    let quarter = if power < 2 {
-        0
-    } else {
-        (micros >> (power - 2)) as usize & 3
-    };
-    (power * 4 + quarter).min(BUCKETS - 1)
-}
-
-/// The middle of a bucket in seconds.
-fn middle(bucket: usize) -> f64 {
-    let (power, quarter) = (bucket / 4, (bucket % 4) as f64);
-    let width = f64::powi(2.0, power as i32) / 4.0;
-    let middle = if power < 2 {
-        4.0 * width
-    } else {
-        (4.5 + quarter) * width
-    };
-    middle / 1e6
 }
 
 impl std::fmt::Debug for Tally {
@@ -169,27 +146,18 @@ impl std::fmt::Debug for Tally {
 }
 
 /// The values of a [`Tally`] at one moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Counts {
     classes: [u64; CLASSES],
-    buckets: [u64; BUCKETS],
-}
-
-impl Default for Counts {
-    fn default() -> Self {
-        Self {
-            classes: [0; CLASSES],
-            buckets: [0; BUCKETS],
-        }
-    }
+    latencies: Latencies,
 }
 
 impl Counts {
     /// Adds the counts of another value.
     pub fn add(&mut self, other: &Self) {
         let classes = self.classes.iter_mut().zip(&other.classes);
-        let buckets = self.buckets.iter_mut().zip(&other.buckets);
-        classes.chain(buckets).for_each(|(sum, part)| *sum += part);
+        classes.for_each(|(sum, part)| *sum += part);
+        self.latencies.add(&other.latencies);
     }
 
     /// The number of all results.
@@ -209,17 +177,10 @@ impl Counts {
         all.filter(|(_, count)| *count > 0)
     }
 
-    /// The latency in seconds that the share `q` of all results did not exceed, accurate to 12 %. `None` without
+    /// The latency in seconds that the share `q` of all results did not exceed, accurate to 3 %. `None` without
     /// results.
     pub fn quantile(&self, q: f64) -> Option<f64> {
-        let all: u64 = self.buckets.iter().sum();
-        let rank = (q * all as f64).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        let at = self.buckets.iter().position(|count| {
-            seen += count;
-            seen >= rank
-        });
-        at.map(middle)
+        self.latencies.quantile(q).map(|micros| micros / 1e6)
     }
 }
 
@@ -234,7 +195,7 @@ mod tests {
             tally.ended(true, Duration::from_micros(micros));
             let is = tally.read().quantile(0.99).expect("one was counted") * 1e6;
             let off = (is / micros as f64 - 1.0).abs();
-            assert!(off <= 0.125, "{micros} is {is}");
+            assert!(off <= 0.032, "{micros} is {is}");
         }
     }
 

@@ -17,11 +17,13 @@ mod cache;
 mod catalog;
 #[cfg(feature = "tls")]
 mod certificates;
+mod check;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod credentials;
 mod debug_token;
 mod diff;
+mod explain;
 mod export;
 mod health;
 mod increment;
@@ -32,7 +34,11 @@ mod revisions;
 mod rollouts;
 #[cfg(feature = "js")]
 mod run;
+mod search;
 mod stats;
+mod status;
+#[cfg(feature = "js")]
+mod try_module;
 
 use super::call::{Answer, Call, json_response};
 use super::endpoint::Content::{self, Empty, Json, JsonOrYaml, MergePatch, Other};
@@ -65,6 +71,16 @@ endpoints! {
     /// Run the function `scheduled` of a module, and wait for its end
     RUN_MODULE if "js" = POST "/api/v1/module/{namespace}/{name}/run", Write, run::run(NoQuery)
         { .gives(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).also_under(&["modules", "mod"]) };
+    /// Run a module that is not stored, for one request
+    TRY_MODULE if "js" = POST "/api/v1/module/{namespace}/{name}/try", Write, try_module::run(NoQuery, TryRequest)
+        -> Tried { .fails_with(&[400, 403, 404, 413, 422, 503]).also_under(&["modules", "mod"]) };
+    /// Validate a resource, and return the positions of its errors
+    CHECK = POST "/api/v1/check/{kind}", Read, check::check(NoQuery) -> Checked
+        { .takes(JsonOrYaml(Object)).fails_with(&[400, 403, 404, 413, 503]) };
+    /// Search resources of all kinds by name and tag
+    SEARCH = GET "/api/v1/search", Read, search::search(SearchQuery) -> SearchResults;
+    /// List what a resource refers to, and what refers to it
+    REFERENCES = GET "/api/v1/references/{kind}", Read, search::references(ReferencesQuery) -> References;
 
     /// List the credentials of a consumer, without secrets
     LIST_CREDENTIALS = GET "/api/v1/consumer/{namespace}/{name}/credential", Read,
@@ -109,6 +125,9 @@ endpoints! {
         { .gives(200, Json(PageOf(&Named("Rollout")))) };
     /// Read a rollout with its figures
     GET_ROLLOUT = GET "/api/v1/rollout/{id}", Read, rollouts::get(NoQuery) { .gives(200, ROLLOUT) };
+    /// Read the resources of a running or paused rollout, `before` and `after` its change
+    GET_ROLLOUT_CHANGES = GET "/api/v1/rollout/{id}/changes", Read, rollouts::changes(NoQuery)
+        { .gives(200, Json(Object)).fails_with(&[400, 404, 409, 503]) };
     /// Read how the responses differ in the step `shadow`
     GET_ROLLOUT_DIFF = GET "/api/v1/rollout/{id}/diff", Read, diff::get(DiffQuery) -> RolloutDiff;
     /// Hold a rollout at its current share
@@ -152,11 +171,18 @@ endpoints! {
     LIST_PLUGINS = GET "/api/v1/plugin", Read, catalog::plugins(NoQuery) -> Plugins { .without_state() };
     PLUGIN_ENDPOINTS = GET "/api/v1/plugin/{name}/{*path}", Read, plugins::call(AnyQuery)
         { .with_any_method().without_state() };
+    /// Read the state of this node, with its problems
+    STATUS = GET "/api/v1/status", Read, status::get(NoQuery) -> GatewayStatus { .without_state() };
     /// Read counters and latencies since the start
     STATS = GET "/api/v1/stats", Read, stats::stats(NoQuery) -> Stats { .without_state() };
+    /// Explain what the gateway would do with a request
+    EXPLAIN = POST "/api/v1/explain", Read, explain::explain(NoQuery, Explain) -> Explanation
+        { .fails_with(&[400, 413, 422, 503]) };
     /// Create a debug token, with which requests get `Server-Timing`
     DEBUG_TOKEN = POST "/api/v1/explain/token", Read, debug_token::create(DebugTokenQuery) -> DebugToken
         { .fails_with(&[400, 503]) };
+    /// Read the figures of recent requests, without the list of all routes
+    STATS_FIGURES = GET "/api/v1/stats/figures", Read, stats::figures(NoQuery) -> RecentFigures { .without_state() };
     /// Read recent log lines, or follow the log
     LOGS = GET "/api/v1/logs", Read, logs::logs(LogQuery) {
         .gives(200, Json(PageOf(&Object))).gives(200, Other("text/event-stream"))

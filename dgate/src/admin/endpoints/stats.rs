@@ -1,16 +1,31 @@
 //! The counts since the start of the process, latency quantiles, and the current state of the
 //! endpoints. The data plane already collects these values ([`dgate_core::metrics::tallies`],
-//! [`dgate_core::metrics::watched`]), so a request does not slow it down.
+//! [`dgate_core::metrics::watched`]), so a request does not slow it down. The figures of recent requests come from
+//! the [`History`].
 
+use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{Latency, Stats, StatsRow};
+use crate::admin::figures::History;
+use crate::admin::messages::{Latency, RecentFigures, Stats, StatsRow};
 use dgate_core::metrics::{Counts, Names, Seen, Subject, since, tallies, watched};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub(super) async fn stats(_: Call) -> Answer<Stats> {
+pub(super) async fn figures(call: Call) -> Answer<RecentFigures> {
+    let history = call.shared.status.history()?.clone();
+    off_the_runtime(move || Answer::Ok(history.report().figures.clone())).await
+}
+
+pub(super) async fn stats(call: Call) -> Answer<Stats> {
+    let history = call.shared.status.history()?.clone();
+    off_the_runtime(move || Answer::Ok(all(&history))).await
+}
+
+/// The time grows with the number of routes.
+fn all(history: &History) -> Stats {
+    let figures = history.report().figures.clone();
     let mut namespaces: BTreeMap<Arc<str>, Counts> = BTreeMap::new();
     let mut routes: BTreeMap<([Arc<str>; 2], Option<u64>), Counts> = BTreeMap::new();
     let mut services: BTreeMap<[Arc<str>; 2], Counts> = BTreeMap::new();
@@ -59,6 +74,7 @@ pub(super) async fn stats(_: Call) -> Answer<Stats> {
     });
     let routes = routes.iter().map(|((names, rollout), counts)| StatsRow {
         rollout: *rollout,
+        figures: history.of_route(names).filter(|_| rollout.is_none()),
         ..named(names, row(counts, None))
     });
     let services = services.iter().map(|(names, counts)| {
@@ -79,7 +95,7 @@ pub(super) async fn stats(_: Call) -> Answer<Stats> {
             statuses: None,
             ..named(&[namespace, name], row(&counts, None))
         });
-    Ok(Stats {
+    Stats {
         since: OffsetDateTime::from(since())
             .format(&Rfc3339)
             .unwrap_or_default(),
@@ -88,7 +104,8 @@ pub(super) async fn stats(_: Call) -> Answer<Stats> {
         services: services.collect(),
         endpoints: endpoints.collect(),
         modules: modules.collect(),
-    })
+        figures: Some(figures),
+    }
 }
 
 /// A row without names.

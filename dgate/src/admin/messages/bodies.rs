@@ -1,6 +1,7 @@
 //! The bodies of requests and responses. Resources, revisions and rollouts are not here: the control plane writes their
 //! JSON, which is part of the Rust API too.
 
+use super::figures::{RecentFigures, WindowFigures};
 use super::queries::CREDENTIAL_TYPES;
 use dgate_core::shadow::SKIPS;
 use schemars::JsonSchema;
@@ -98,6 +99,7 @@ pub(crate) struct Stats {
     pub(crate) services: Vec<StatsRow>,
     pub(crate) endpoints: Vec<StatsRow>,
     pub(crate) modules: Vec<StatsRow>,
+    pub(crate) figures: Option<RecentFigures>,
 }
 
 /// An endpoint has `namespace`, `service` and `url`, a namespace has `name`, and the others have `namespace` and `name`.
@@ -129,6 +131,10 @@ pub(crate) struct StatsRow {
     pub(crate) inflight: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<u64>,
+    /// For a route with requests in the last five minutes, in both versions of a rollout. Only the 100 busiest routes and
+    /// the 100 with the most errors keep their latencies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) figures: Option<WindowFigures>,
 }
 
 /// Quantiles since the start. Null without measurements.

@@ -12,8 +12,9 @@ use super::bundle::Merged;
 use super::changes;
 use super::failure::{Failure, unless_closed};
 use super::http::Api;
-use super::output::{Output, Paint, note, while_waiting};
+use super::output::{Output, Paint, note};
 use super::parts::{self, HINT};
+use super::progress;
 use super::rollout;
 use super::table::items;
 use super::target::Target;
@@ -92,8 +93,7 @@ fn send(
         }
         parts::send(&api, what, merged, query)
     };
-    let waiting = format!("{what}: {} resources to {}", merged.len(), api.base());
-    let answer = while_waiting(&waiting, send)?;
+    let answer = progress::during(what, &merged.on_the_way_to(api.base()), send)?;
     warn(&answer);
     Ok((api, answer))
 }

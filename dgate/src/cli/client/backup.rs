@@ -13,7 +13,8 @@ use zeroize::Zeroizing;
 
 use super::failure::Failure;
 use super::http::{Api, option_or_variable};
-use super::output::{print, while_waiting};
+use super::output::print;
+use super::progress::{self, Receiving};
 use crate::admin::endpoints::BACKUP;
 use crate::admin::messages::{self, BackupQuery};
 use crate::config::{Diagnostic, text};
@@ -119,14 +120,16 @@ pub(super) fn save(
         passphrase: passphrase.to_string()
     });
     // A gateway that does not know `stream` ignores it.
-    let answer = api.download(&BACKUP.with(&BackupQuery { stream: true }), &body)?;
+    let line = BACKUP.with(&BackupQuery { stream: true });
+    let waiting = format!("waiting for {}", api.base());
+    let answer = progress::during(what, &waiting, || api.download(&line, &body))?;
     let answer = answer.map_err(|e| e.of(what, "no backup was made", Diagnostic::to_string))?;
     let mut size = 0;
     let copy = |output: &mut dyn Write| {
-        size = receive(answer, output, &passphrase)?;
+        size = receive(Receiving::new(answer), output, &passphrase)?;
         output.flush()
     };
-    let written = while_waiting(what, || match to_stdout {
+    let written = progress::during(what, &waiting, || match to_stdout {
         true => copy(&mut io::stdout().lock()),
         false => write(path, copy),
     });
@@ -260,6 +263,14 @@ pub(super) enum Documents {
 }
 
 impl Documents {
+    /// Their number, unless only reading all of them would tell.
+    pub(super) fn count(&self) -> Option<usize> {
+        match self {
+            Self::Read(all) => Some(all.len()),
+            Self::Stream(..) => None,
+        }
+    }
+
     /// Returns each document as JSON.
     pub(super) fn read(&self) -> io::Result<Box<dyn Iterator<Item = io::Result<String>> + '_>> {
         Ok(match self {
@@ -295,7 +306,7 @@ pub(super) fn open(
     let sealed = match input {
         Input::Bytes(sealed) => sealed,
         Input::Stream(file) => {
-            let verified = while_waiting(&what, || {
+            let verified = progress::during(&what, "verifying the backup", || {
                 passphrase.open(&known, |known| verify(&file, known))
             });
             let (key, bundle) = verified.map_err(|error| {

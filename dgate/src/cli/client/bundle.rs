@@ -207,9 +207,12 @@ impl Merged {
         }
     }
 
-    /// Number of resources.
-    pub(super) fn len(&self) -> usize {
-        self.origins.len()
+    /// The progress while the gateway at `base` has not answered.
+    pub(super) fn on_the_way_to(&self, base: &str) -> String {
+        match self.origins.len() {
+            1 => format!("1 resource to {base}"),
+            count => format!("{count} resources to {base}"),
+        }
     }
 
     /// The name of a file that is completely empty, without even a comment.
@@ -409,7 +412,7 @@ mod tests {
             "services": [{"name": "a", "urls": []}, {"name": "b", "urls": ["x"], "nmae": 1}], "routes": [],
         });
         assert_eq!(merged().json, wanted);
-        assert_eq!(merged().len(), 2);
+        assert_eq!(merged().origins.len(), 2);
     }
 
     #[test]

@@ -150,7 +150,9 @@ impl Export {
             namespace: self.namespace.clone(),
             format: None,
         });
-        let answer = self.client.connection.open()?.call(&line, None)?;
+        let api = self.client.connection.open()?;
+        let waiting = format!("waiting for {}", api.base());
+        let answer = super::progress::during("export", &waiting, || api.call(&line, None))?;
         let hint = match self.namespace {
             Some(_) => "`dgate list ns` lists all of them",
             None => "`dgate healthcheck` checks the gateway",

@@ -1,6 +1,6 @@
 //! Blocking requests to the Admin API over HTTP or HTTPS, with credentials from options or the environment.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::failure::{Failure, PERHAPS_DONE, Problem};
 use super::line::RequestLine;
+use super::progress::Receiving;
 use crate::admin::API;
 use crate::admin::endpoints::EXPORT;
 use crate::cli::words::Words;
@@ -324,18 +325,21 @@ impl Api {
         let retry_after = response.headers().get(header::RETRY_AFTER);
         let retry_after = retry_after.and_then(|v| v.to_str().ok()).map(str::to_owned);
         let from_gateway = names_revision(response.headers());
+        let status = response.status();
         // An export is as large as the state of the gateway, which is trusted.
-        let body = response
-            .body_mut()
-            .with_config()
-            .limit(u64::MAX)
-            .read_to_vec();
+        let mut input = response.body_mut().with_config().limit(u64::MAX).reader();
+        let mut body = Vec::new();
+        let read = match line.path.starts_with(EXPORT.path) {
+            true => Receiving::new(&mut input).read_to_end(&mut body),
+            false => input.read_to_end(&mut body),
+        };
+        read.map_err(|error| self.unreachable(line, &error.into()))?;
         Ok(Answer {
-            status: response.status(),
+            status,
             from_gateway,
             is_write: line.method != Method::GET,
             retry_after,
-            body: body.map_err(|error| self.unreachable(line, &error))?,
+            body,
         })
     }
 

@@ -10,6 +10,7 @@ mod changes;
 mod cluster;
 mod columns;
 mod credentials;
+mod explain;
 mod failure;
 mod fields;
 mod history;
@@ -22,11 +23,13 @@ mod output;
 mod parts;
 mod plugged;
 mod plugins;
+mod progress;
 mod resources;
 mod rollout;
 #[cfg(feature = "js")]
 mod sources;
 mod stats;
+mod status;
 mod table;
 mod target;
 mod write;
@@ -114,10 +117,18 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: cluster::Cluster,
     },
+    /// Show what the gateway would do with a request, and why
+    ///
+    /// For example: dgate explain POST https://shop.example.com/cart -H 'accept: text/html'
+    ///
+    /// Nothing is sent to the proxy, and no plugin or module runs, unless you add --send.
+    Explain(explain::Explain),
     /// Show recent log lines, or follow the log
     ///
     /// With -o json, each line is a JSON object.
     Logs(logs::Logs),
+    /// Show whether all is well: listeners, errors, endpoints, certificates, cluster and rollouts
+    Status(status::Status),
     /// Show counters and latencies since the start of the gateway
     Stats(stats::Stats),
 }
@@ -143,7 +154,9 @@ impl Command {
             Self::Certificate { command } => command.run().map(done),
             #[cfg(feature = "cluster")]
             Self::Cluster { command } => command.run(),
+            Self::Explain(explain) => explain.run().map(done),
             Self::Logs(logs) => logs.run().map(done),
+            Self::Status(status) => status.run(),
             Self::Stats(stats) => stats.run().map(done),
         };
         result.unwrap_or_else(|failure| failure.report())

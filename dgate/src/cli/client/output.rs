@@ -1,9 +1,8 @@
 //! The output of commands: tables and sentences for people, JSON and YAML for programs, and colours on terminals.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -81,6 +80,10 @@ pub(super) fn record(value: &Value, form: Form) -> String {
 
 /// Writes a text to stdout completely, or returns an error. `println!` would panic if the reader has gone.
 pub(in crate::cli) fn print(text: &str) -> io::Result<()> {
+    if text.is_empty() {
+        return Ok(());
+    }
+    let _room = make_room();
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush()
@@ -88,7 +91,36 @@ pub(in crate::cli) fn print(text: &str) -> io::Result<()> {
 
 /// Prints an additional message to stderr.
 pub(super) fn note(text: &str) {
+    let _room = make_room();
     eprintln!("dgate: {}", harmless_lines(text));
+}
+
+/// The last line of the terminal, which the next output replaces.
+static TRANSIENT: Mutex<String> = Mutex::new(String::new());
+
+/// Whether a terminal understands the control sequences that replace lines.
+pub(super) fn can_redraw() -> bool {
+    std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Shows a line on stderr until the next output. An empty one only removes the last.
+pub(super) fn transient(line: &str) {
+    replace(&mut TRANSIENT.lock(), line);
+}
+
+/// Removes the transient line, and keeps it away until the result is dropped.
+fn make_room() -> MutexGuard<'static, String> {
+    let mut shown = TRANSIENT.lock();
+    replace(&mut shown, "");
+    shown
+}
+
+fn replace(shown: &mut String, line: &str) {
+    if shown != line {
+        // The command goes on if the terminal has gone.
+        let _ = io::stderr().write_all(format!("\r{line}\x1b[K").as_bytes());
+        line.clone_into(shown);
+    }
 }
 
 /// Colours for terminals, unless `NO_COLOR` is set.
@@ -161,35 +193,6 @@ pub(super) fn harmless_lines(text: &str) -> String {
 /// Formats a response as the message `T`. One of another release that does not fit is shown as YAML.
 pub(super) fn as_message<T: DeserializeOwned>(text: fn(&T) -> String) -> impl Fn(&Value) -> String {
     move |value| T::deserialize(value).map_or_else(|_| to_yaml(value), |message| text(&message))
-}
-
-/// After this time, a message shows that the command is still running.
-const PROGRESS_DELAY: Duration = Duration::from_secs(1);
-
-/// Runs `work`, and shows on a terminal that it is still running.
-pub(super) fn while_waiting<T: Send>(what: &str, work: impl FnOnce() -> T + Send) -> T {
-    if !std::io::stderr().is_terminal() {
-        return work();
-    }
-    std::thread::scope(|scope| {
-        let (done, waiting) = channel::<()>();
-        scope.spawn(move || {
-            let begun = Instant::now();
-            let mut shown = false;
-            while waiting.recv_timeout(PROGRESS_DELAY) == Err(RecvTimeoutError::Timeout) {
-                shown = true;
-                eprint!("\rdgate: {what}, {} s", begun.elapsed().as_secs());
-                let _ = std::io::stderr().flush();
-            }
-            if shown {
-                // Deletes the line.
-                eprint!("\r\x1b[K");
-            }
-        });
-        let result = work();
-        drop(done);
-        result
-    })
 }
 
 #[cfg(test)]

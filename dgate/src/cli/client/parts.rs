@@ -13,7 +13,7 @@ use super::bundle::Merged;
 use super::failure::{Failure, Problem};
 use super::http::Api;
 use super::output::note;
-use super::table;
+use super::{progress, table};
 use crate::admin::endpoints::APPLY;
 use crate::admin::messages::ApplyQuery;
 use crate::config::{Diagnostic, Span};
@@ -99,6 +99,8 @@ struct Pass {
     pending: Map<String, Value>,
     result: Value,
     changed: usize,
+    /// The number of documents that the gateway has accepted.
+    sent: usize,
 }
 
 impl<'a> Parts<'a> {
@@ -159,6 +161,7 @@ impl<'a> Parts<'a> {
             },
             result,
             changed: 0,
+            sent: first.len(),
         };
         let what = self.what;
         let unread = |error: io::Error| Failure::new(what, error, "check the file of the backup");
@@ -211,7 +214,20 @@ impl<'a> Parts<'a> {
             *written += items.len();
         }
         pass.note(&answer, items);
+        self.report(pass);
         Ok(())
+    }
+
+    fn report(&self, Pass { sent, dry_run, .. }: &Pass) {
+        let done = if *dry_run { "checked" } else { "applied" };
+        let apart: Option<usize> = self.merged.apart.iter().map(|all| all.count()).sum();
+        progress::report(&match apart.map(|n| n + documents(self.merged).len()) {
+            Some(all) => {
+                let bar = progress::bar(100.0 * *sent as f64 / all as f64);
+                format!("{bar} {sent} of {all} documents {done}")
+            }
+            None => format!("{sent} documents {done}"),
+        });
     }
 
     /// Sends one part, and repeats it while the gateway is unavailable.
@@ -248,6 +264,7 @@ impl<'a> Parts<'a> {
             if !again || Instant::now() > deadline {
                 return result;
             }
+            progress::report(&format!("{} is unavailable, retrying", self.api.base()));
             std::thread::sleep(PAUSE);
         }
     }
@@ -287,6 +304,7 @@ impl Pass {
     /// Adds the response to a batch to the result.
     fn note(&mut self, answer: &Value, items: &[Item]) {
         self.result["revision"] = answer["revision"].clone();
+        self.sent += items.len();
         // A diff shows the new documents, which it cannot find in the bundle of a large backup.
         let mut sent: Option<HashMap<_, _>> = None;
         for change in table::items(&answer["changes"]) {

@@ -3,7 +3,7 @@
 use super::Client;
 use super::failure::Failure;
 use super::output::as_message;
-use super::table::Table;
+use super::table::{Table, milliseconds};
 use crate::admin::endpoints::STATS;
 use crate::admin::messages::{self, StatsRow};
 
@@ -31,8 +31,7 @@ fn tables(stats: &messages::Stats) -> String {
         ("endpoint", &stats.endpoints),
         ("module", &stats.modules),
     ];
-    let ms =
-        |seconds: Option<f64>| seconds.map_or(String::new(), |s| format!("{:.1} ms", s * 1000.0));
+    let ms = |seconds: Option<f64>| seconds.map_or(String::new(), |s| milliseconds(s * 1000.0));
     let mut tables = Vec::new();
     for (head, rows) in lists.into_iter().filter(|(_, rows)| !rows.is_empty()) {
         let mut table = Table::new(vec![head, "count", "errors", "p50", "p90", "p99"]);

@@ -114,7 +114,7 @@ fn width() -> usize {
 }
 
 /// Truncates a text to `width`, with `…` at the end.
-fn cut(text: &str, width: usize) -> String {
+pub(super) fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
@@ -153,6 +153,15 @@ fn name_of(value: &Value) -> Option<String> {
     let named = ["name", "url"].iter().find_map(|k| map.get(*k)?.as_str());
     let only = map.keys().next().filter(|_| map.len() == 1);
     named.map(str::to_owned).or_else(|| only.cloned())
+}
+
+/// Formats a latency with at least two significant digits.
+pub(super) fn milliseconds(ms: f64) -> String {
+    match ms {
+        ..0.1 => format!("{ms:.3} ms"),
+        ..1.0 => format!("{ms:.2} ms"),
+        _ => format!("{ms:.1} ms"),
+    }
 }
 
 /// Formats a time: `2026-01-31 12:00:00Z`.

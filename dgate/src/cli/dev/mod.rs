@@ -159,7 +159,8 @@ impl Dev {
                     &loaded.base_dir,
                     loaded.source.as_deref(),
                 );
-                Some(admin.held().start(&gateway).await?)
+                let status = crate::admin::Status::of(&server);
+                Some(admin.held().start_on(&gateway, None, status).await?)
             }
             Limit::None => None,
         };

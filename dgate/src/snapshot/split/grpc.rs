@@ -9,15 +9,7 @@ use http_body_util::BodyExt;
 
 /// The status and the fault of a call that has failed.
 pub(super) fn failure(headers: &HeaderMap) -> Option<(Status, Fault)> {
-    let code = headers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
-    let fault = match code {
-        // OK and CANCELLED
-        0 | 1 => return None,
-        // UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS, as in OpenTelemetry
-        2 | 4 | 12..=15 => Fault::Error,
-        _ => Fault::ClientError,
-    };
-    Some((Status::Grpc(code), fault))
+    Fault::of_grpc(headers).map(|(code, fault)| (Status::Grpc(code), fault))
 }
 
 /// Whether the result of a call is still to come.

@@ -3,7 +3,6 @@
 use super::figures::{Fault, RouteKey};
 use super::{CompiledRoute, Table, same_plugins};
 use dgate_core::ErrorKind;
-use dgate_core::error::Origin;
 use http::StatusCode;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -79,13 +78,6 @@ impl Pairing {
 impl Rule {
     /// `error` is set if the gateway has created the response, or if its body has failed.
     pub(super) fn fault(self, status: StatusCode, error: Option<ErrorKind>) -> Option<Fault> {
-        match error {
-            Some(ErrorKind::ClientClosed) => None,
-            // A lower limit is meant to reject more.
-            Some(ErrorKind::RateLimited) => Some(Fault::ClientError),
-            Some(kind) if self.strict || kind.origin() != Origin::Client => Some(Fault::Error),
-            _ if status.is_server_error() => Some(Fault::Error),
-            _ => status.is_client_error().then_some(Fault::ClientError),
-        }
+        Fault::of(status, error, self.strict)
     }
 }

@@ -5,12 +5,15 @@ mod recover;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
 
 use clap::ValueHint;
 use serde_json::{Value, json};
 
 use super::Client;
 use super::failure::{Failure, unless_closed};
+use super::progress;
 use super::table::{Table, items, plain};
 use crate::admin::endpoints::{CHANGE_CLUSTER, CLUSTER_STATUS};
 use crate::admin::messages::ClusterNode;
@@ -20,6 +23,9 @@ const HINT: &str = "`dgate cluster status` lists the nodes";
 
 /// The exit code of `status --exit-code` for a cluster that accepts no changes.
 const UNAVAILABLE: u8 = 3;
+
+/// The pause between two questions for the progress of a change.
+const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
@@ -158,10 +164,41 @@ impl Node {
         let api = self.client.connection.open()?;
         let (id, address) = (self.id, address.cloned());
         let body = json!(ClusterNode { id, address });
-        let answer = api.call(&CHANGE_CLUSTER.at(&[change]), Some(&body))?;
-        let answer = answer.or_fail(&format!("cluster {change}"), HINT)?;
+        let what = format!("cluster {change}");
+        let answer = progress::during(&what, &format!("waiting for node {id}"), || {
+            let _asking = progress::is_shown().then(|| self.report_progress());
+            api.call(&CHANGE_CLUSTER.at(&[change]), Some(&body))
+        });
+        let answer = answer?.or_fail(&what, HINT)?;
         Ok(self.client.output.done(&answer, table)?)
     }
+
+    /// Reports how far the node has caught up, until the result is dropped. The command does not wait for the last
+    /// question, because a gateway may take long to answer it.
+    fn report_progress(&self) -> Option<Sender<()>> {
+        let (api, id) = (self.client.connection.open().ok()?, self.id);
+        let (asking, ended) = channel();
+        std::thread::spawn(move || {
+            while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+                let answer = api.call(&CLUSTER_STATUS.at(&[]), None).ok();
+                let status = answer.and_then(|answer| answer.json().ok());
+                if let Some(state) = status.and_then(|status| state_of(id, &status)) {
+                    progress::report(&state);
+                }
+            }
+        });
+        Some(asking)
+    }
+}
+
+/// What a node does while it joins.
+fn state_of(id: u64, status: &Value) -> Option<String> {
+    let node = items(&status["nodes"]).iter().find(|n| n["id"] == id)?;
+    Some(match (node["problem"].as_str(), node["lag"].as_u64()?) {
+        (Some(problem), _) => format!("node {id}: {problem}"),
+        (None, 0) => format!("node {id} has caught up"),
+        (None, lag) => format!("node {id} is catching up, with a lag of {lag}"),
+    })
 }
 
 fn table(status: &Value) -> String {

@@ -12,10 +12,10 @@ use crate::admin::messages::PruneQuery;
 use crate::cli::client::bundle::Merged;
 use crate::cli::client::failure::{Failure, unless_closed};
 use crate::cli::client::http::Api;
-use crate::cli::client::output::{Form, Output, Paint, note, print, record, while_waiting};
+use crate::cli::client::output::{Form, Output, Paint, note, print, record};
 use crate::cli::client::table::items;
 use crate::cli::client::write::warn;
-use crate::cli::client::{Client, changes};
+use crate::cli::client::{Client, changes, progress};
 
 const WHAT: &str = "apply";
 
@@ -49,10 +49,9 @@ pub(in crate::cli::client) fn roll_out(
 }
 
 fn send(api: &Api, merged: &Merged, body: &Value, prune: bool) -> Result<Value, Failure> {
-    let answer = while_waiting(
-        &format!("{WHAT}: {} resources to {}", merged.len(), api.base()),
-        || api.call(&APPLY_WITH_ROLLOUTS.with(&PruneQuery { prune }), Some(body)),
-    )?;
+    let answer = progress::during(WHAT, &merged.on_the_way_to(api.base()), || {
+        api.call(&APPLY_WITH_ROLLOUTS.with(&PruneQuery { prune }), Some(body))
+    })?;
     match answer.json() {
         Ok(answer) => {
             warn(&answer);

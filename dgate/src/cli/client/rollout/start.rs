@@ -15,7 +15,8 @@ use crate::cli::client::backup::Passphrase;
 use crate::cli::client::bundle::Merged;
 use crate::cli::client::failure::{Failure, unless_closed};
 use crate::cli::client::http::Api;
-use crate::cli::client::output::{print, while_waiting};
+use crate::cli::client::output::print;
+use crate::cli::client::progress;
 use crate::cli::client::write::warn;
 use crate::cli::words::Words;
 use crate::config::{Diagnostic, steps};
@@ -83,10 +84,9 @@ pub(super) fn send(
     if let (None, Some(namespace)) = (body.get("namespace"), common_namespace(&merged.json)) {
         body["namespace"] = namespace.into();
     }
-    let answer = while_waiting(
-        &format!("{what}: {} resources to {}", merged.len(), api.base()),
-        || api.call(&START_ROLLOUT.at(&[]), Some(&body)),
-    )?;
+    let answer = progress::during(what, &merged.on_the_way_to(api.base()), || {
+        api.call(&START_ROLLOUT.at(&[]), Some(&body))
+    })?;
     let rollout = answer.json().map_err(|problem| {
         let hint = match problem.status {
             StatusCode::CONFLICT => "nothing was started; `dgate rollout list` shows the rollouts",

@@ -5,12 +5,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{figures, is_in_progress};
-use crate::cli::client::changes;
 use crate::cli::client::output::{Paint, harmless};
 use crate::cli::client::table::{self, items, labelled, listing, plain};
-
-/// Width of the bar that shows the share, in characters.
-const BAR: u8 = 20;
+use crate::cli::client::{changes, progress};
 
 /// A table with one row per rollout.
 pub(super) fn list(rollouts: &Value) -> String {
@@ -115,21 +112,21 @@ pub(super) fn panel(rollout: &Value) -> String {
     let mut text = String::from("\n");
     let is_used = |version: &str| rollout["figures"][version]["requests"].as_u64() > Some(0);
     if is_in_progress(rollout) {
-        let share = harmless(&plain(&rollout["share"]));
-        let next = next(rollout, OffsetDateTime::now_utc());
-        text += &format!("[{}] {share}, {next}\n", bar(&share));
+        text += &(advance(rollout) + "\n");
     } else if !is_used("live") && !is_used("candidate") {
         return String::new();
     }
     text + &figures::totals(&rollout["figures"])
 }
 
-fn bar(share: &str) -> String {
-    let percent: f64 = share.trim_end_matches('%').parse().unwrap_or(0.0);
-    let is_full = |cell: u8| f64::from(cell) * 100.0 < percent * f64::from(BAR);
-    (0..BAR)
-        .map(|cell| if is_full(cell) { '#' } else { '.' })
-        .collect()
+/// The share of a rollout in progress as a bar, and what it waits for.
+pub(super) fn advance(rollout: &Value) -> String {
+    let share = harmless(&plain(&rollout["share"]));
+    let bar = progress::bar(share.trim_end_matches('%').parse().unwrap_or(0.0));
+    format!(
+        "{bar} {share}, {}",
+        next(rollout, OffsetDateTime::now_utc())
+    )
 }
 
 /// What a rollout in progress waits for.
@@ -192,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_bar_is_empty_only_without_a_share() {
-        let full = ["0%", "0.1%", "50%", "100%"].map(|share| bar(share).matches('#').count());
+        let full = [0.0, 0.1, 50.0, 100.0].map(|share| progress::bar(share).matches('#').count());
         assert_eq!(full, [0, 1, 10, 20]);
     }
 }

@@ -1,5 +1,5 @@
 //! `dgate rollout watch`: prints a line for each change of state, and says what the rollout waits for. On a terminal, the
-//! current figures are below.
+//! current figures are below. If only stderr is a terminal, it shows the progress.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -11,7 +11,8 @@ use super::{HINT, id_of, is_in_progress, view};
 use crate::admin::endpoints::GET_ROLLOUT;
 use crate::cli::client::failure::{Failure, unless_closed};
 use crate::cli::client::http::Api;
-use crate::cli::client::output::{Form, Output, note, print, record};
+use crate::cli::client::output::{Form, Output, can_redraw, note, print, record};
+use crate::cli::client::progress;
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -25,15 +26,11 @@ pub(super) fn follow(
     output: &Output,
 ) -> Result<ExitCode, Failure> {
     let mut screen = Screen::new(output);
-    loop {
-        unless_closed(screen.show(&rollouts))?;
-        if !rollouts.iter().any(is_in_progress) {
-            break;
-        }
-        std::thread::sleep(POLL);
-        for rollout in rollouts.iter_mut().filter(|r| is_in_progress(r)) {
-            *rollout = poll(api, &id_of(rollout), &mut screen)?;
-        }
+    match screen.has_panel {
+        true => until_ended(api, &mut rollouts, &mut screen)?,
+        false => progress::during("rollout watch", "", || {
+            until_ended(api, &mut rollouts, &mut screen)
+        })?,
     }
     let mut code = ExitCode::SUCCESS;
     for rollout in rollouts.iter().filter(|r| r["status"] != "completed") {
@@ -43,6 +40,20 @@ pub(super) fn follow(
         code = ExitCode::FAILURE;
     }
     Ok(code)
+}
+
+fn until_ended(api: &Api, rollouts: &mut [Value], screen: &mut Screen<'_>) -> Result<(), Failure> {
+    loop {
+        unless_closed(screen.show(rollouts))?;
+        let Some(first) = rollouts.iter().find(|r| is_in_progress(r)) else {
+            return Ok(());
+        };
+        progress::report(&view::advance(first));
+        std::thread::sleep(POLL);
+        for rollout in rollouts.iter_mut().filter(|r| is_in_progress(r)) {
+            *rollout = poll(api, &id_of(rollout), screen)?;
+        }
+    }
 }
 
 /// Reads the rollout again, and retries while the gateway is unavailable.
@@ -58,6 +69,7 @@ fn poll(api: &Api, id: &str, screen: &mut Screen<'_>) -> Result<Value, Failure> 
             since = Some(Instant::now());
             unless_closed(print(&screen.erase()))?;
             let (base, minutes) = (api.base(), OUTAGE.as_secs() / 60);
+            progress::report(&format!("waiting for {base}"));
             note(&format!(
                 "rollout watch: {base} is unavailable, retrying for {minutes} minutes"
             ));
@@ -105,10 +117,10 @@ impl Printed {
 
 impl<'a> Screen<'a> {
     fn new(output: &'a Output) -> Self {
-        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+        let is_for_panel = output.is_for_people() && can_redraw();
         Self {
             output,
-            has_panel: output.form == Form::Table && io::stdout().is_terminal() && !is_dumb,
+            has_panel: is_for_panel && io::stdout().is_terminal(),
             printed: Vec::new(),
             rows: 0,
         }

@@ -1,10 +1,9 @@
 //! What the requests of both versions have shown during one round of a rollout: in total, by route and by client.
 
 mod clients;
-mod latencies;
 
 pub(crate) use clients::{Client, Point};
-pub(crate) use latencies::Latencies;
+pub(crate) use dgate_core::metrics::{Fault, Latencies};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -24,15 +23,6 @@ const LISTED: usize = 100;
 pub(crate) enum Version {
     Live,
     Candidate,
-}
-
-/// What can go wrong with a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    Error,
-    /// A 4xx response, or its counterpart in gRPC.
-    ClientError,
-    ModuleLimit,
 }
 
 /// The requests that are compared with each other: those that the candidate gives to this route.

@@ -1,0 +1,127 @@
+//! A histogram of response times. The statistics, the dashboard and the guard of rollouts take their percentiles from it.
+
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Each doubling of the latency has `1 << PRECISION` buckets, so percentiles are accurate to 3 %.
+const PRECISION: u32 = 5;
+/// The number of buckets in a doubling.
+pub(super) const FINE: usize = 1 << PRECISION;
+/// The number of doublings. The last bucket includes everything above 70 minutes.
+pub(super) const DOUBLINGS: usize = (u32::BITS - PRECISION + 1) as usize;
+
+/// The used buckets in ascending order, with their numbers of requests. Nodes exchange it as a list of all buckets.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<u64>", into = "Vec<u64>")]
+pub struct Latencies(Vec<(usize, u64)>);
+
+/// The bucket of a latency. It is below `FINE * DOUBLINGS`.
+#[inline]
+pub(super) fn bucket(latency: Duration) -> usize {
+    let micros = u32::try_from(latency.as_micros()).unwrap_or(u32::MAX);
+    let shift = micros.max(1).ilog2().saturating_sub(PRECISION);
+    ((shift << PRECISION) + (micros >> shift)) as usize
+}
+
+impl Latencies {
+    /// The histogram with these counts, whose buckets must ascend.
+    pub(super) fn of(counts: impl Iterator<Item = (usize, u64)>) -> Self {
+        Self(counts.filter(|(_, count)| *count > 0).collect())
+    }
+
+    #[inline]
+    fn find(&self, bucket: usize) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&bucket, |(used, _)| *used)
+    }
+
+    #[inline]
+    fn count(&mut self, bucket: usize, count: u64) {
+        match self.find(bucket) {
+            Ok(at) => self.0[at].1 += count,
+            Err(at) => self.0.insert(at, (bucket, count)),
+        }
+    }
+
+    /// Counts one request.
+    #[inline]
+    pub fn record(&mut self, latency: Duration) {
+        self.count(bucket(latency), 1);
+    }
+
+    /// Adds the requests of another histogram.
+    pub fn add(&mut self, other: &Self) {
+        for (bucket, count) in &other.0 {
+            self.count(*bucket, *count);
+        }
+    }
+
+    /// The requests that came after an earlier state of this histogram, or that were waiting then.
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self::of(self.0.iter().map(|&(bucket, count)| {
+            let before = earlier.find(bucket).map_or(0, |at| earlier.0[at].1);
+            (bucket, count.saturating_sub(before))
+        }))
+    }
+
+    /// The number of requests.
+    pub fn total(&self) -> u64 {
+        self.0.iter().map(|(_, count)| count).sum()
+    }
+
+    /// Each measured latency in microseconds with the number of requests that took at least as long, slowest first.
+    pub fn tail(&self) -> impl Iterator<Item = (f64, u64)> {
+        self.0.iter().rev().scan(0, |seen, (bucket, count)| {
+            *seen += count;
+            let shift = (bucket >> PRECISION).saturating_sub(1);
+            let micros = (bucket - (shift << PRECISION)) as f64 * (shift as f64).exp2();
+            Some((micros, *seen))
+        })
+    }
+
+    /// The latency in microseconds that the share `q` of the requests did not exceed. It is up to 3 % too low.
+    pub fn quantile(&self, q: f64) -> Option<f64> {
+        // Whole numbers, because `1.0 - 0.9` is less than a tenth.
+        let millionths = ((1.0 - q) * 1e6).round() as u32;
+        let total = u128::from(self.total());
+        let above = (total * u128::from(millionths) / 1_000_000).min(total.checked_sub(1)?);
+        Some(self.tail().find(|(_, seen)| u128::from(*seen) > above)?.0)
+    }
+
+    /// The 99th percentile in microseconds.
+    pub fn p99(&self) -> Option<f64> {
+        self.quantile(0.99)
+    }
+}
+
+impl From<Vec<u64>> for Latencies {
+    fn from(all: Vec<u64>) -> Self {
+        Self::of(all.into_iter().enumerate())
+    }
+}
+
+impl From<Latencies> for Vec<u64> {
+    fn from(Latencies(used): Latencies) -> Self {
+        let mut all = vec![0; used.last().map_or(0, |(bucket, _)| bucket + 1)];
+        for (bucket, count) in used {
+            all[bucket] = count;
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_accurate_from_microseconds_to_an_hour() {
+        for micros in [1, 31, 32, 63, 64, 65, 999, 31_415, 3_600_000_000] {
+            let mut latencies = Latencies::default();
+            latencies.record(Duration::from_micros(micros));
+            let received = Latencies::from(Vec::from(latencies));
+            let ratio = received.p99().unwrap() / micros as f64;
+            assert!((0.968..=1.0).contains(&ratio), "{micros}: {ratio}");
+        }
+        assert_eq!(bucket(Duration::MAX), FINE * DOUBLINGS - 1);
+    }
+}

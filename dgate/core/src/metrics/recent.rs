@@ -1,0 +1,165 @@
+//! The requests since a [`Reader`] last took them, by route. Nothing is counted without a reader.
+//!
+//! A [`Tally`](super::Tally) cannot serve here: it knows neither [faults](Fault) nor the time of the response head, and
+//! a reader would have to visit the idle routes too. Each thread has its own shard, so its lock is almost always free.
+
+use super::{CLASSES, Fault, Latencies, Names, class_of};
+use crate::error::ErrorKind;
+use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+static READERS: AtomicUsize = AtomicUsize::new(0);
+static UPSTREAM_ERRORS: AtomicU64 = AtomicU64::new(0);
+/// Further threads use these shards too.
+static SHARDS: [Shard; 128] = [const { Shard(Mutex::new(BTreeMap::new())) }; 128];
+
+/// By the id of the route.
+#[repr(align(128))]
+struct Shard(Mutex<BTreeMap<u64, (Names, Traffic)>>);
+
+/// Some requests.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    /// By the first digit of the status.
+    pub classes: [u64; CLASSES.len()],
+    /// Those with [`Fault::Error`].
+    pub errors: u64,
+    /// Those with [`Fault::ClientError`].
+    pub client_errors: u64,
+    /// Of those without a fault, until the response head.
+    pub latency: Latencies,
+}
+
+impl Traffic {
+    /// The number of requests.
+    pub fn requests(&self) -> u64 {
+        self.classes.iter().sum()
+    }
+
+    /// Adds other requests.
+    pub fn add(&mut self, other: &Self) {
+        for (sum, part) in self.classes.iter_mut().zip(other.classes) {
+            *sum += part;
+        }
+        self.errors += other.errors;
+        self.client_errors += other.client_errors;
+        self.latency.add(&other.latency);
+    }
+}
+
+/// Turns the counting on. Readers take the requests from each other, so a process should have one.
+#[derive(Debug)]
+pub struct Reader(());
+
+impl Reader {
+    /// Requests count from now on.
+    pub fn start() -> Self {
+        READERS.fetch_add(1, Relaxed);
+        Self(())
+    }
+
+    /// The requests since the last call. A route can appear several times. Requests without one have empty names.
+    pub fn requests(&self) -> impl Iterator<Item = (Names, Traffic)> {
+        let taken = |shard: &Shard| std::mem::take(&mut *shard.0.lock());
+        SHARDS.iter().map(taken).flat_map(BTreeMap::into_values)
+    }
+
+    /// The number of attempts without a response or with a 5xx status since the last call.
+    pub fn upstream_errors(&self) -> u64 {
+        UPSTREAM_ERRORS.swap(0, Relaxed)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if READERS.fetch_sub(1, Relaxed) == 1 {
+            self.requests().for_each(drop);
+            self.upstream_errors();
+        }
+    }
+}
+
+#[inline]
+fn is_read() -> bool {
+    READERS.load(Relaxed) != 0
+}
+
+/// What the end of an exchange no longer shows of its response.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Head {
+    /// The time until the head, if a body follows.
+    latency: Option<Duration>,
+    grpc: Option<Fault>,
+}
+
+/// A [`Head`] with the time of the whole exchange.
+pub(crate) struct Timing {
+    head: Head,
+    pub(super) whole: Duration,
+}
+
+impl Head {
+    /// Looks at the response to a request that arrived at `started`.
+    #[inline]
+    pub(crate) fn of(response: &http::Response<impl http_body::Body>, started: Instant) -> Self {
+        let mut head = Self::default();
+        if is_read() {
+            match response.body().is_end_stream() {
+                // A gRPC call that fails at once has its trailers in the head.
+                true => head.trailers(response.headers()),
+                false => head.latency = Some(started.elapsed()),
+            }
+        }
+        head
+    }
+
+    pub(crate) fn trailers(&mut self, trailers: &HeaderMap) {
+        self.grpc = Fault::of_grpc(trailers).map(|(_, fault)| fault);
+    }
+
+    #[inline]
+    pub(crate) fn until(self, whole: Duration) -> Timing {
+        Timing { head: self, whole }
+    }
+}
+
+impl From<Duration> for Timing {
+    fn from(whole: Duration) -> Self {
+        Head::default().until(whole)
+    }
+}
+
+/// Counts a request of the route with this id.
+#[inline]
+pub(super) fn request(
+    (id, names): (u64, &Names),
+    status: StatusCode,
+    error: Option<ErrorKind>,
+    timing: &Timing,
+) {
+    if !is_read() {
+        return;
+    }
+    // A client that leaves during the body does not undo the status.
+    let closed = ErrorKind::ClientClosed;
+    let error = error.filter(|kind| *kind != closed || status == closed.status());
+    let fault = Fault::of(status, error, false).or(timing.head.grpc);
+    let mut shard = SHARDS[super::thread() % SHARDS.len()].0.lock();
+    let (_, traffic) = (shard.entry(id)).or_insert_with(|| (names.clone(), Traffic::default()));
+    traffic.classes[class_of(status)] += 1;
+    match fault {
+        None => (traffic.latency).record(timing.head.latency.unwrap_or(timing.whole)),
+        Some(Fault::ClientError) => traffic.client_errors += 1,
+        Some(Fault::Error | Fault::ModuleLimit) => traffic.errors += 1,
+    }
+}
+
+#[cold]
+pub(super) fn upstream_error() {
+    if is_read() {
+        UPSTREAM_ERRORS.fetch_add(1, Relaxed);
+    }
+}

@@ -1,0 +1,46 @@
+//! The certificates that need a person. An automatic one does only if its order fails or it has expired, because some
+//! never last for 30 days.
+
+use crate::admin::Shared;
+use crate::admin::certificates::expiring;
+use crate::admin::messages::CertificateAlert;
+use crate::resource::rfc3339;
+use time::OffsetDateTime;
+
+/// Those without a certificate come first, and then those that end first.
+pub(super) fn alerts(shared: &Shared) -> Vec<CertificateAlert> {
+    let now = OffsetDateTime::now_utc();
+    let mut all = Vec::new();
+    for one in expiring(&shared.gateway, &shared.status) {
+        let (kind, namespace, name) = match one.name.is_empty() {
+            true => ("setting", None, one.place.to_owned()),
+            false => (one.place, Some(one.namespace), one.name),
+        };
+        let has_expired = one.not_after < now;
+        all.push(CertificateAlert {
+            kind: kind.to_owned(),
+            namespace,
+            name,
+            state: if has_expired { "expired" } else { "expiring" }.to_owned(),
+            not_after: Some(rfc3339(one.not_after)),
+            error: None,
+        });
+    }
+    #[cfg(feature = "cli")]
+    for one in crate::admin::certificates::automatic(&shared.gateway) {
+        let not_after = one.facts.map(|facts| facts.not_after);
+        let has_expired = not_after.is_some_and(|end| end < now);
+        if has_expired || one.error.is_some() {
+            all.push(CertificateAlert {
+                kind: "automatic".to_owned(),
+                namespace: Some(one.owner.namespace),
+                name: one.name,
+                state: if has_expired { "expired" } else { "failing" }.to_owned(),
+                not_after: not_after.map(rfc3339),
+                error: one.error.map(super::brief),
+            });
+        }
+    }
+    all.sort_by(|a, b| (&a.not_after, &a.name).cmp(&(&b.not_after, &b.name)));
+    all
+}

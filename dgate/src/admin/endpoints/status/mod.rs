@@ -1,0 +1,130 @@
+//! The state of this node at a glance. It asks no other node, so it answers at once when the cluster is in trouble.
+//! [`survey`] makes the lists, and [`problems`] says what is wrong.
+
+#[cfg(feature = "tls")]
+mod certificates;
+mod problems;
+mod survey;
+
+use crate::admin::Shared;
+use crate::admin::auth::author;
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{GatewayStatus, RolloutSummary, Shortened, StatusCaller};
+use crate::config::AdminAuth;
+use crate::resource::rfc3339;
+use crate::resource::rollout::{Rollout, Status};
+
+/// Maximum number of items in a list.
+const LISTED: usize = 20;
+/// Maximum number of characters of a cause.
+const CAUSE: usize = 2000;
+
+pub(super) async fn get(Call { shared, .. }: Call) -> Answer<GatewayStatus> {
+    let policy = shared.policy.load_full();
+    let auth = match policy.config.auth {
+        AdminAuth::None => "none",
+        AdminAuth::Basic { .. } => "basic",
+        AdminAuth::Key { .. } => "key",
+        AdminAuth::Jwt(_) => "jwt",
+    };
+    let caller = StatusCaller {
+        name: author(),
+        auth: auth.to_owned(),
+        can_write: !policy.config.watch_only,
+    };
+    off_the_runtime(move || status(&shared, caller)).await
+}
+
+fn status(shared: &Shared, caller: StatusCaller) -> Answer<GatewayStatus> {
+    let state = shared.gateway.control().state();
+    let (survey, report) = (
+        survey::of(shared, &state),
+        shared.status.history()?.report(),
+    );
+    let active = (state.rollouts().values()).filter(|rollout| rollout.is_active());
+    let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
+    #[cfg(feature = "cluster")]
+    let (cluster, of_cluster) = shared.gateway.cluster().map(|c| cluster(&c)).unzip();
+    #[cfg(not(feature = "cluster"))]
+    let (cluster, of_cluster) = (None, None);
+    let found = [
+        problems::of_proxy(shared),
+        problems::of_configuration(shared),
+        problems::of_storage(shared),
+        of_cluster.flatten(),
+        problems::of_traffic(&report.broken),
+    ];
+    let mut problems: Vec<_> = found.into_iter().flatten().collect();
+    problems.extend(survey.problems.iter().cloned());
+    problems.extend(problems::of_rollouts(&rollouts));
+    problems.sort_by_key(|problem| problem.severity != problems::ERROR);
+    Ok(GatewayStatus {
+        health: (problems.first().map_or("ok", |worst| &worst.severity)).to_owned(),
+        summary: problems::summary(&problems),
+        problems,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        revision: state.revision(),
+        started_at: rfc3339(dgate_core::metrics::since().into()),
+        caller,
+        resources: survey.resources,
+        listeners: shared.status.listeners(),
+        endpoints_down: survey.endpoints_down.clone(),
+        open_circuits: survey.open_circuits.clone(),
+        certificates: survey.certificates.clone(),
+        cluster,
+        rollouts: shortened(rollouts),
+        traffic: report.figures.total.clone(),
+    })
+}
+
+#[cfg(feature = "cluster")]
+fn cluster(
+    cluster: &crate::cluster::Cluster,
+) -> (
+    crate::admin::messages::ClusterSummary,
+    Option<crate::admin::messages::StatusProblem>,
+) {
+    let (reachable_voters, voters) = cluster.voters();
+    let summary = crate::admin::messages::ClusterSummary {
+        node: cluster.identity().0,
+        role: cluster.role(),
+        leader: cluster.working_leader(),
+        nodes: cluster.node_count(),
+        voters,
+        reachable_voters,
+    };
+    let problem = problems::of_cluster(cluster, voters - reachable_voters);
+    (summary, problem)
+}
+
+fn summary(rollout: &Rollout) -> RolloutSummary {
+    let status = match rollout.status {
+        Status::Paused => "paused",
+        _ => "running",
+    };
+    RolloutSummary {
+        id: rollout.id,
+        namespace: rollout.settings.namespace.clone(),
+        status: status.to_owned(),
+        share: rollout.share().to_string(),
+        step: rollout.step,
+        steps: rollout.settings.steps.len(),
+        next_at: rollout.next_at().map(rfc3339),
+        reason: rollout.reason.clone(),
+    }
+}
+
+fn shortened<T>(all: Vec<T>) -> Shortened<T> {
+    let count = all.len();
+    Shortened::of(all.into_iter().take(LISTED), count)
+}
+
+/// The start of a cause. A file with thousands of errors has a long one.
+fn brief(mut cause: String) -> String {
+    if let Some((end, _)) = cause.char_indices().nth(CAUSE) {
+        cause.truncate(end);
+        cause.push('…');
+    }
+    cause
+}

@@ -1,0 +1,147 @@
+//! What counts as a problem, and the words for it. With an error, requests fail or changes are refused. With a warning,
+//! that may follow.
+
+use super::brief;
+use crate::admin::Shared;
+use crate::admin::messages::{
+    CertificateAlert, EndpointDown, OpenCircuit, RolloutSummary, RouteFigures, Shortened,
+    StatusProblem,
+};
+use std::sync::atomic::Ordering::Relaxed;
+
+pub(super) const ERROR: &str = "error";
+const WARNING: &str = "warning";
+
+type Found = Option<StatusProblem>;
+
+fn problem(severity: &str, subject: &str, summary: &str, detail: Option<String>) -> Found {
+    Some(StatusProblem {
+        severity: severity.to_owned(),
+        subject: subject.to_owned(),
+        summary: summary.to_owned(),
+        detail: detail.map(brief),
+    })
+}
+
+/// A number with its words, unless it is 0.
+fn counted(count: usize, one: &str, several: &str) -> Option<String> {
+    let words = if count == 1 { one } else { several };
+    (count > 0).then(|| format!("{count} {words}"))
+}
+
+pub(super) fn summary(problems: &[StatusProblem]) -> String {
+    let all: Vec<_> = problems.iter().map(|one| one.summary.as_str()).collect();
+    match counted(all.len(), "problem", "problems") {
+        Some(count) => format!("{count}: {}", all.join("; ")),
+        None => "All is well".to_owned(),
+    }
+}
+
+pub(super) fn of_proxy(Shared { status, .. }: &Shared) -> Found {
+    if status.draining.load(Relaxed) {
+        return problem(WARNING, "proxy", "the gateway is shutting down", None);
+    }
+    let summary = "the proxy waits for a valid configuration";
+    problem(ERROR, "proxy", summary, None).filter(|_| status.held.load(Relaxed))
+}
+
+pub(super) fn of_configuration(shared: &Shared) -> Found {
+    if let Some(stale) = shared.gateway.control().stale() {
+        let summary = format!("revision {} does not compile", stale.newest);
+        return problem(ERROR, "configuration", &summary, Some(stale.to_string()));
+    }
+    let cause = shared.status.reload.lock().clone()?;
+    let summary = "the configuration file was refused";
+    problem(ERROR, "configuration", summary, Some(cause))
+}
+
+pub(super) fn of_storage(shared: &Shared) -> Found {
+    let disk = shared.gateway.control().ledger().storage().0.disk()?;
+    let cause = disk.refusal?.to_string();
+    problem(ERROR, "storage", "the storage refuses writes", Some(cause))
+}
+
+/// `missing` is the number of voters that do not take part.
+#[cfg(feature = "cluster")]
+pub(super) fn of_cluster(cluster: &crate::cluster::Cluster, missing: usize) -> Found {
+    let found = |severity, summary: &str, cause| problem(severity, "cluster", summary, Some(cause));
+    if let Some(cause) = cluster.why_not_ready() {
+        return found(ERROR, "this node is not ready", cause);
+    }
+    if let Some(cause) = cluster.why_no_changes() {
+        return found(ERROR, "the cluster accepts no changes", cause);
+    }
+    if let Some(cause) = cluster.warning() {
+        return found(WARNING, "this node does not work normally", cause);
+    }
+    let summary = counted(missing, "voter is unavailable", "voters are unavailable")?;
+    let hint = "`dgate cluster status` says why".to_owned();
+    found(WARNING, &summary, hint)
+}
+
+/// Each route is judged alone, because a busy route would hide a broken one in the total.
+pub(super) fn of_traffic(broken: &Shortened<RouteFigures>) -> Found {
+    let worst = broken.items.first()?;
+    let (route, figures) = (
+        format!("{}/{}", worst.namespace, worst.route),
+        &worst.figures,
+    );
+    let summary = match counted(broken.omitted, "other", "others") {
+        None => format!("route {route} has errors"),
+        Some(others) => format!("route {route} and {others} have errors"),
+    };
+    let detail = format!(
+        "{} of {} requests to {route} have failed in the last 5 minutes",
+        figures.errors, figures.requests
+    );
+    problem(ERROR, "traffic", &summary, Some(detail))
+}
+
+pub(super) fn of_endpoints(down: &[EndpointDown]) -> Found {
+    let summary = counted(down.len(), "endpoint is down", "endpoints are down")?;
+    problem(WARNING, "endpoints", &summary, None)
+}
+
+/// A half-open circuit is no problem: it lets requests through, and stays half-open while there are none.
+pub(super) fn of_circuits(circuits: &[OpenCircuit]) -> Found {
+    let open = circuits.iter().filter(|circuit| circuit.state == "open");
+    let summary = counted(open.count(), "circuit is open", "circuits are open")?;
+    problem(WARNING, "circuits", &summary, None)
+}
+
+pub(super) fn of_certificates(alerts: &[CertificateAlert]) -> Found {
+    let states = [
+        ("expired", "has expired", "have expired"),
+        ("failing", "cannot be ordered", "cannot be ordered"),
+        (
+            "expiring",
+            "expires within 30 days",
+            "expire within 30 days",
+        ),
+    ];
+    let parts = states.into_iter().filter_map(|(state, one, several)| {
+        let count = alerts.iter().filter(|alert| alert.state == state).count();
+        let (one, several) = (
+            format!("certificate {one}"),
+            format!("certificates {several}"),
+        );
+        counted(count, &one, &several)
+    });
+    let summary = parts.reduce(|all, part| all + ", " + &part)?;
+    let is_unusable = |one: &CertificateAlert| one.state == "expired" || one.not_after.is_none();
+    let severity = match alerts.iter().any(is_unusable) {
+        true => ERROR,
+        false => WARNING,
+    };
+    problem(severity, "certificates", &summary, None)
+}
+
+/// A rollout that a person has paused has no reason, and is no problem.
+pub(super) fn of_rollouts(rollouts: &[RolloutSummary]) -> Found {
+    let paused = rollouts.iter().filter(|one| one.status == "paused");
+    let reason =
+        |one: &RolloutSummary| Some(format!("rollout {}: {}", one.id, one.reason.as_ref()?));
+    let reasons: Vec<_> = paused.filter_map(reason).collect();
+    let summary = counted(reasons.len(), "rollout was paused", "rollouts were paused")?;
+    problem(WARNING, "rollouts", &summary, Some(reasons.join("\n")))
+}

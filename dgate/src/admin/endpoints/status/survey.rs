@@ -1,0 +1,88 @@
+//! The parts of the status whose cost grows with the configuration: endpoints, circuits and certificates.
+
+use super::{problems, shortened};
+use crate::admin::Shared;
+use crate::admin::messages::{EndpointDown, OpenCircuit, ResourceCounts};
+use crate::admin::status::Survey;
+use crate::resource::{Kind, State};
+use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// With more resources, a survey is reused for [`REUSE`], so that the number of open dashboards does not matter.
+const FEW_RESOURCES: usize = 500;
+const REUSE: Duration = Duration::from_secs(5);
+
+pub(super) fn of(shared: &Shared, state: &State) -> Arc<Survey> {
+    let mut last = shared.status.survey.lock();
+    let is_current =
+        |last: &&Arc<Survey>| last.revision == state.revision() && last.at.elapsed() < REUSE;
+    if let Some(last) = last.as_ref().filter(is_current) {
+        return last.clone();
+    }
+    let count = |kind| state.of_kind(kind).count();
+    let states = watched();
+    let (endpoints, circuits) = (endpoints_down(&states), open_circuits(&states));
+    #[cfg(feature = "tls")]
+    let certificates = super::certificates::alerts(shared);
+    #[cfg(not(feature = "tls"))]
+    let certificates = Vec::new();
+    let found = [
+        problems::of_endpoints(&endpoints),
+        problems::of_circuits(&circuits),
+        problems::of_certificates(&certificates),
+    ];
+    let survey = Arc::new(Survey {
+        at: Instant::now(),
+        revision: state.revision(),
+        resources: ResourceCounts {
+            namespaces: count(Kind::Namespace),
+            routes: count(Kind::Route),
+            services: count(Kind::Service),
+            modules: count(Kind::Module),
+        },
+        endpoints_down: shortened(endpoints),
+        open_circuits: shortened(circuits),
+        certificates: shortened(certificates),
+        problems: found.into_iter().flatten().collect(),
+    });
+    *last = state.all().nth(FEW_RESOURCES).map(|_| survey.clone());
+    survey
+}
+
+/// In alphabetical order. An endpoint with several states has that of its health checks.
+fn endpoints_down(states: &[(Names, Seen)]) -> Vec<EndpointDown> {
+    let mut down = BTreeMap::new();
+    down.extend(unresolved_hosts().into_iter().map(|n| (n, "unresolved")));
+    down.extend((unreachable_endpoints().into_iter()).map(|n| (n, "unreachable")));
+    for (names, seen) in states {
+        if let Some(state) = seen.health.filter(|state| *state != "healthy") {
+            down.insert(names.clone(), state);
+        }
+    }
+    let item = |([namespace, service, url], state): (Names, &str)| EndpointDown {
+        namespace: namespace.to_string(),
+        service: service.to_string(),
+        url: url.to_string(),
+        state: state.to_owned(),
+    };
+    down.into_iter().map(item).collect()
+}
+
+/// The open ones come before the half-open ones.
+fn open_circuits(states: &[(Names, Seen)]) -> Vec<OpenCircuit> {
+    let open = states.iter().filter_map(|(names, seen)| {
+        let state = seen.breaker.filter(|state| *state != "closed")?;
+        let [namespace, service, url] = names.each_ref().map(ToString::to_string);
+        Some(OpenCircuit {
+            namespace,
+            service,
+            url: Some(url).filter(|url| !url.is_empty()),
+            state: state.to_owned(),
+        })
+    });
+    let mut open: Vec<_> = open.collect();
+    open.sort_by_key(|circuit| circuit.state != "open");
+    open
+}

@@ -1,0 +1,353 @@
+//! The requests of the last five minutes, in total and by route, and the steps of the history. It has no clock.
+//!
+//! The five minutes consist of periods. A new period replaces the oldest one.
+
+use crate::admin::messages::{
+    HistoryStep, Percentiles, Rates, RecentFigures, RouteFigures, Shortened, WindowFigures,
+};
+use crate::resource::rfc3339;
+use dgate_core::metrics::{Latencies, Names, Traffic};
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use time::OffsetDateTime;
+
+pub(super) const STEP: Duration = Duration::from_secs(5);
+const STEPS_IN_HISTORY: usize = 180;
+const STEPS_IN_PERIOD: usize = 6;
+const PERIODS: usize = 10;
+
+/// Maximum number of routes in a list.
+const LISTED: usize = 10;
+/// So many of the busiest and of the failing routes keep their latencies, which take far more memory than counts.
+const TIMED: usize = 100;
+
+/// A route is a problem with so many errors, if they are more than one in `ONE_IN` requests. The alert `DGateErrors` of
+/// `examples/monitoring` has the same limits.
+const ERRORS: u64 = 5;
+const ONE_IN: u64 = 20;
+
+/// The namespace and the name.
+type Route = [Arc<str>; 2];
+
+pub(in crate::admin) struct Report {
+    pub(in crate::admin) figures: RecentFigures,
+    /// Of the routes whose errors are a problem, the one with the most.
+    pub(in crate::admin) broken: Shortened<RouteFigures>,
+}
+
+pub(super) struct Window {
+    /// The number of steps that have ended.
+    steps: usize,
+    step: Step,
+    history: VecDeque<HistoryStep>,
+    /// The start of each period, oldest first.
+    starts: VecDeque<Instant>,
+    total: Periods,
+    upstream_errors: [u64; PERIODS],
+    routes: HashMap<Route, Periods>,
+}
+
+/// The current step.
+struct Step {
+    start: Instant,
+    traffic: Traffic,
+    upstream_errors: u64,
+}
+
+#[derive(Default)]
+struct Periods {
+    counts: [Counts; PERIODS],
+    /// With the index of the period, oldest first.
+    latencies: Vec<(usize, Latencies)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    requests: u64,
+    errors: u64,
+    client_errors: u64,
+}
+
+impl Window {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            steps: 0,
+            step: Step::at(now),
+            history: VecDeque::new(),
+            starts: [now].into(),
+            total: Periods::default(),
+            upstream_errors: [0; PERIODS],
+            routes: HashMap::new(),
+        }
+    }
+
+    pub(super) fn active_routes(&self) -> usize {
+        self.routes.len()
+    }
+
+    /// The index of the current period.
+    fn period(&self) -> usize {
+        self.steps / STEPS_IN_PERIOD % PERIODS
+    }
+
+    pub(super) fn add(
+        &mut self,
+        requests: impl Iterator<Item = (Names, Traffic)>,
+        upstream_errors: u64,
+    ) {
+        let (period, mut sum) = (self.period(), Traffic::default());
+        for ([namespace, name, _], traffic) in requests {
+            sum.add(&traffic);
+            if !name.is_empty() {
+                let periods = self.routes.entry([namespace, name]).or_default();
+                periods.add(period, traffic);
+            }
+        }
+        self.step.traffic.add(&sum);
+        self.step.upstream_errors += upstream_errors;
+        self.total.add(period, sum);
+        self.upstream_errors[period] += upstream_errors;
+    }
+
+    /// `time` is the same moment as `now`. It only labels the step, because the system's clock may jump.
+    pub(super) fn end_step(&mut self, now: Instant, time: OffsetDateTime) {
+        if self.history.len() == STEPS_IN_HISTORY {
+            self.history.pop_front();
+        }
+        let step = std::mem::replace(&mut self.step, Step::at(now));
+        self.history.push_back(step.figures(now, time));
+        self.steps += 1;
+        if self.steps.is_multiple_of(STEPS_IN_PERIOD) {
+            self.begin_period(now);
+        }
+        if self.routes.len() > TIMED {
+            self.drop_latencies();
+        }
+    }
+
+    fn begin_period(&mut self, now: Instant) {
+        if self.starts.len() == PERIODS {
+            self.starts.pop_front();
+        }
+        self.starts.push_back(now);
+        let period = self.period();
+        self.total.clear(period);
+        self.upstream_errors[period] = 0;
+        self.routes.retain(|_, periods| {
+            periods.clear(period);
+            periods.sum().requests > 0
+        });
+        self.routes.shrink_to(2 * self.routes.len());
+    }
+
+    fn drop_latencies(&mut self) {
+        let sums = self.sums();
+        let busiest = highest(&sums, TIMED, |sum| sum.requests).items;
+        let failing = highest(&sums, TIMED, |sum| sum.errors).items;
+        let timed: HashSet<Route> = busiest.into_iter().chain(failing).cloned().collect();
+        for (route, periods) in &mut self.routes {
+            if !periods.latencies.is_empty() && !timed.contains(route) {
+                periods.latencies = Vec::new();
+            }
+        }
+    }
+
+    fn sums(&self) -> Vec<(&Route, Counts)> {
+        (self.routes.iter())
+            .map(|(route, periods)| (route, periods.sum()))
+            .collect()
+    }
+
+    fn length(&self, now: Instant) -> Duration {
+        (self.starts.front()).map_or(Duration::ZERO, |start| now.duration_since(*start))
+    }
+
+    pub(super) fn of_route(&self, route: &Route, now: Instant) -> Option<WindowFigures> {
+        Some(self.routes.get(route)?.figures(self.length(now)))
+    }
+
+    pub(super) fn report(&self, now: Instant) -> Report {
+        let sums = self.sums();
+        let list = |limit, score: fn(&Counts) -> u64| {
+            let found = highest(&sums, limit, score);
+            let items = found.items.iter().filter_map(|route| {
+                Some(RouteFigures {
+                    namespace: route[0].to_string(),
+                    route: route[1].to_string(),
+                    figures: self.of_route(route, now)?,
+                })
+            });
+            Shortened::of(items, found.items.len() + found.omitted)
+        };
+        let figures = RecentFigures {
+            total: WindowFigures {
+                upstream_errors: Some(self.upstream_errors.iter().sum()),
+                ..self.total.figures(self.length(now))
+            },
+            step_seconds: STEP.as_secs(),
+            history: self.history.iter().cloned().collect(),
+            busiest: list(LISTED, |sum| sum.requests),
+            failing: list(LISTED, |sum| sum.errors),
+        };
+        let broken = list(1, |sum| if sum.is_problem() { sum.errors } else { 0 });
+        Report { figures, broken }
+    }
+}
+
+/// The routes with the highest scores above 0. Those with the same score are in alphabetical order.
+fn highest<'a>(
+    sums: &[(&'a Route, Counts)],
+    limit: usize,
+    score: fn(&Counts) -> u64,
+) -> Shortened<&'a Route> {
+    let scores = (sums.iter()).map(|(route, sum)| (Reverse(score(sum)), *route));
+    let mut scores: Vec<_> = scores.filter(|(score, _)| score.0 > 0).collect();
+    let all = scores.len();
+    if all > limit {
+        scores.select_nth_unstable(limit);
+        scores.truncate(limit);
+    }
+    scores.sort_unstable();
+    Shortened::of(scores.into_iter().map(|(_, route)| route), all)
+}
+
+impl Step {
+    fn at(start: Instant) -> Self {
+        Self {
+            start,
+            traffic: Traffic::default(),
+            upstream_errors: 0,
+        }
+    }
+
+    fn figures(&self, end: Instant, time: OffsetDateTime) -> HistoryStep {
+        let rate = |count| per_second(count, end.duration_since(self.start));
+        let classes = self.traffic.classes.map(rate);
+        HistoryStep {
+            time: rfc3339(time),
+            per_second: Rates {
+                informational: classes[1],
+                successful: classes[2],
+                redirection: classes[3],
+                client_error: classes[4],
+                server_error: classes[5],
+                requests: rate(self.traffic.requests()),
+                errors: rate(self.traffic.errors),
+                upstream_errors: rate(self.upstream_errors),
+            },
+            latency: percentiles(&self.traffic.latency),
+        }
+    }
+}
+
+impl Periods {
+    fn add(&mut self, period: usize, traffic: Traffic) {
+        self.counts[period].add(Counts {
+            requests: traffic.requests(),
+            errors: traffic.errors,
+            client_errors: traffic.client_errors,
+        });
+        match self.latencies.last_mut() {
+            Some((last, latencies)) if *last == period => latencies.add(&traffic.latency),
+            _ => self.latencies.push((period, traffic.latency)),
+        }
+    }
+
+    fn clear(&mut self, period: usize) {
+        self.counts[period] = Counts::default();
+        self.latencies.retain(|(of, _)| *of != period);
+    }
+
+    fn sum(&self) -> Counts {
+        let mut sum = Counts::default();
+        self.counts.iter().for_each(|counts| sum.add(*counts));
+        sum
+    }
+
+    fn figures(&self, length: Duration) -> WindowFigures {
+        let (sum, mut latencies) = (self.sum(), Latencies::default());
+        (self.latencies.iter()).for_each(|(_, part)| latencies.add(part));
+        WindowFigures {
+            seconds: length.as_millis() as f64 / 1000.0,
+            requests: sum.requests,
+            requests_per_second: per_second(sum.requests, length),
+            errors: sum.errors,
+            client_errors: sum.client_errors,
+            error_rate: (sum.requests > 0).then(|| sum.errors as f64 / sum.requests as f64),
+            upstream_errors: None,
+            latency: percentiles(&latencies),
+        }
+    }
+}
+
+impl Counts {
+    fn add(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.errors += other.errors;
+        self.client_errors += other.client_errors;
+    }
+
+    fn is_problem(&self) -> bool {
+        self.errors >= ERRORS && self.errors * ONE_IN > self.requests
+    }
+}
+
+/// Right after the start, a few requests would be a huge rate, so the time counts as a second at least.
+fn per_second(count: u64, time: Duration) -> f64 {
+    (count as f64 / time.as_secs_f64().max(1.0) * 1000.0).round() / 1000.0
+}
+
+fn percentiles(latencies: &Latencies) -> Percentiles {
+    let at = |q| latencies.quantile(q).map(|micros| micros / 1000.0);
+    Percentiles {
+        latency_p50_ms: at(0.5),
+        latency_p95_ms: at(0.95),
+        latency_p99_ms: at(0.99),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failures(route: &str, count: u64) -> (Names, Traffic) {
+        let mut traffic = Traffic::default();
+        (traffic.classes[5], traffic.errors) = (count, count);
+        traffic.latency.record(Duration::from_millis(1));
+        (["shop".into(), route.into(), "".into()], traffic)
+    }
+
+    #[test]
+    fn errors_leave_the_window_after_five_minutes_and_the_history_after_fifteen() {
+        let start = Instant::now();
+        let mut window = Window::new(start);
+        window.add([failures("cart", 10)].into_iter(), 10);
+        for step in 1..=200 {
+            let now = start + STEP * step;
+            window.end_step(now, OffsetDateTime::UNIX_EPOCH);
+            let Report { figures, broken } = window.report(now);
+            let errors = if step < 60 { 10 } else { 0 };
+            assert_eq!(figures.total.errors, errors);
+            assert_eq!(figures.total.upstream_errors, Some(errors));
+            assert_eq!(broken.items.len(), usize::from(step < 60));
+            assert!(figures.total.seconds <= 300.0);
+            let first = figures.history[0].per_second.server_error;
+            assert_eq!(first, if step <= 180 { 2.0 } else { 0.0 });
+        }
+        assert_eq!(window.active_routes(), 0);
+    }
+
+    #[test]
+    fn many_routes_keep_their_counts_and_few_keep_their_latencies() {
+        let now = Instant::now();
+        let mut window = Window::new(now);
+        window.add((1..=10_000).map(|n| failures(&n.to_string(), n)), 0);
+        window.end_step(now, OffsetDateTime::UNIX_EPOCH);
+        let timed = window.routes.values().filter(|r| !r.latencies.is_empty());
+        assert_eq!(timed.count(), TIMED);
+        let busiest = window.report(now).figures.busiest;
+        assert_eq!((&*busiest.items[0].route, busiest.omitted), ("10000", 9990));
+    }
+}

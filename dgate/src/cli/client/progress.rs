@@ -1,0 +1,92 @@
+//! Shows that a long command is still running, in one line on stderr: `dgate: apply, 3 s: 12 resources to …`. Only a
+//! terminal gets it. It disappears at the end, and makes room for other output in the meantime.
+//!
+//! A command has one line, so the work reports through functions instead of passing a handle down.
+
+use std::io::{self, IsTerminal, Read};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::output::{can_redraw, harmless, transient};
+use super::table::cut;
+
+/// A quicker command shows nothing.
+const DELAY: Duration = Duration::from_millis(500);
+const REDRAW: Duration = Duration::from_millis(200);
+
+/// Width of a bar, in characters.
+const BAR: u8 = 20;
+
+static DETAIL: Mutex<String> = Mutex::new(String::new());
+
+/// Whether anybody would see the progress.
+pub(super) fn is_shown() -> bool {
+    io::stderr().is_terminal() && can_redraw()
+}
+
+/// Runs `work`, and shows its progress. It must not ask for input. `detail` is shown until the first [`report`].
+pub(super) fn during<T>(what: &str, detail: &str, work: impl FnOnce() -> T) -> T {
+    if !is_shown() {
+        return work();
+    }
+    report(detail);
+    std::thread::scope(|scope| {
+        // Dropped before the scope waits for the thread, also after a panic.
+        let (_running, ended) = channel::<()>();
+        scope.spawn(move || {
+            let (begun, mut pause) = (Instant::now(), DELAY);
+            while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                transient(&line(what, begun.elapsed()));
+                pause = REDRAW;
+            }
+            transient("");
+        });
+        work()
+    })
+}
+
+/// Says how far the work has come.
+pub(super) fn report(detail: &str) {
+    detail.clone_into(&mut DETAIL.lock());
+}
+
+fn line(what: &str, time: Duration) -> String {
+    let line = format!("dgate: {what}, {} s: {}", time.as_secs(), DETAIL.lock());
+    // A line that wraps cannot be replaced, and some terminals wrap at the last column.
+    let size = terminal_size::terminal_size_of(io::stderr());
+    let width = size.map_or(80, |(width, _)| usize::from(width.0));
+    cut(&harmless(&line), width.saturating_sub(1))
+}
+
+/// A bar such as `[#####...............]` for a percentage.
+pub(super) fn bar(percent: f64) -> String {
+    let is_full = |cell: u8| f64::from(cell) * 100.0 < percent * f64::from(BAR);
+    let cells = (0..BAR).map(|cell| if is_full(cell) { '#' } else { '.' });
+    format!("[{}]", cells.collect::<String>())
+}
+
+/// Reports how much of a response has arrived.
+pub(super) struct Receiving<R> {
+    input: R,
+    bytes: u64,
+}
+
+impl<R> Receiving<R> {
+    pub(super) fn new(input: R) -> Self {
+        Self { input, bytes: 0 }
+    }
+}
+
+impl<R: Read> Read for Receiving<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        self.bytes += count as u64;
+        report(&match self.bytes as f64 / 1024.0 {
+            kib if kib < 1024.0 => format!("{kib:.0} KiB received"),
+            kib => format!("{:.1} MiB received", kib / 1024.0),
+        });
+        Ok(count)
+    }
+}

@@ -1,0 +1,237 @@
+//! `dgate status`: whether all is well, and what needs attention.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::Client;
+use super::failure::{Failure, unless_closed};
+use super::output::{Paint, as_message, harmless};
+use super::table::{self, Table, milliseconds};
+use crate::admin::endpoints::STATUS;
+use crate::admin::messages::{ClusterSummary, GatewayStatus, Shortened, WindowFigures};
+
+/// The exit code of `--exit-code` for a gateway with a problem, because 1 and 2 mean that the command has failed.
+const HAS_PROBLEM: u8 = 3;
+
+/// Arguments of `dgate status`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Status {
+    /// Exit with code 3 if there is a problem
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Status {
+    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+        let answer = self.client.connection.open()?.call(&STATUS.at(&[]), None)?;
+        let hint = "`dgate healthcheck` also checks a gateway of an older release";
+        let status = answer.or_fail("status", hint)?;
+        unless_closed(self.client.output.show(&status, as_message(text)))?;
+        match self.exit_code && status["health"] != "ok" {
+            true => Ok(ExitCode::from(HAS_PROBLEM)),
+            false => Ok(ExitCode::SUCCESS),
+        }
+    }
+}
+
+/// Paragraphs without content are left out.
+fn text(status: &GatewayStatus) -> String {
+    let mut paragraphs = vec![verdict(status), facts(status), listeners(status)];
+    paragraphs.extend(lists(status));
+    paragraphs.retain(|paragraph| !paragraph.is_empty());
+    paragraphs.join("\n")
+}
+
+/// The first line, and the causes below it.
+fn verdict(status: &GatewayStatus) -> String {
+    let (paint, summary) = (Paint::for_stdout(), harmless(&status.summary));
+    let mut text = match status.health.as_str() {
+        "ok" => paint.change('+', &summary),
+        "warning" => paint.level("warn", &summary),
+        _ => paint.level("error", &summary),
+    } + "\n";
+    for problem in &status.problems {
+        let mut label = format!("{}: ", harmless(&problem.subject));
+        for line in problem.detail.iter().flat_map(|detail| detail.lines()) {
+            text += &format!("  {label}{}\n", harmless(line));
+            label = "  ".to_owned();
+        }
+    }
+    text
+}
+
+fn facts(status: &GatewayStatus) -> String {
+    let (counts, traffic) = (status.resources, &status.traffic);
+    let resources = [
+        counted(counts.routes as u64, "route"),
+        counted(counts.services as u64, "service"),
+        counted(counts.modules as u64, "module"),
+    ];
+    let cluster = status.cluster.as_ref().map(cluster);
+    let facts = [
+        ("version:", status.version.clone()),
+        ("started:", time(Some(&status.started_at))),
+        (
+            "revision:",
+            format!("{} ({})", status.revision, resources.join(", ")),
+        ),
+        ("cluster:", cluster.unwrap_or_default()),
+        ("traffic:", requests(traffic)),
+        ("errors:", errors(traffic).unwrap_or_default()),
+        ("latency:", latency(traffic).unwrap_or_default()),
+    ];
+    let known = facts.iter().filter(|(_, value)| !value.is_empty());
+    known
+        .map(|(label, value)| format!("{label:<10}{}\n", harmless(value)))
+        .collect()
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn time(time: Option<&String>) -> String {
+    table::time(&json!(time))
+}
+
+fn cluster(cluster: &ClusterSummary) -> String {
+    let leader = match cluster.leader {
+        Some(id) if id == cluster.node => String::new(),
+        Some(id) => format!("node {id} leads, "),
+        None => "no leader, ".to_owned(),
+    };
+    let (nodes, voters) = (cluster.nodes as u64, cluster.voters as u64);
+    format!(
+        "node {} ({}), {leader}{}, {} of {} available",
+        cluster.node,
+        cluster.role,
+        counted(nodes, "node"),
+        cluster.reachable_voters,
+        counted(voters, "voter"),
+    )
+}
+
+fn requests(traffic: &WindowFigures) -> String {
+    let time = match traffic.seconds < 270.0 {
+        true => "since the start",
+        false => "in the last 5 minutes",
+    };
+    match (traffic.requests, traffic.requests_per_second) {
+        (0, _) => format!("no requests {time}"),
+        (count, rate) if rate < 0.1 => format!("{} {time}", counted(count, "request")),
+        (count, rate) => format!(
+            "{} {time} ({rate:.1} per second)",
+            counted(count, "request")
+        ),
+    }
+}
+
+fn errors(traffic: &WindowFigures) -> Option<String> {
+    // Rounding must not hide that there are errors.
+    let rate = match traffic.error_rate? * 100.0 {
+        rate if rate > 0.0 && rate < 0.01 => "below 0.01".to_owned(),
+        rate => format!("{}", (rate * 100.0).round() / 100.0),
+    };
+    Some(format!(
+        "{} ({rate}%), {}, {}",
+        traffic.errors,
+        counted(traffic.client_errors, "client error"),
+        counted(traffic.upstream_errors?, "upstream error"),
+    ))
+}
+
+fn latency(WindowFigures { latency, .. }: &WindowFigures) -> Option<String> {
+    Some(format!(
+        "p50 {}, p95 {}, p99 {}",
+        milliseconds(latency.latency_p50_ms?),
+        milliseconds(latency.latency_p95_ms?),
+        milliseconds(latency.latency_p99_ms?),
+    ))
+}
+
+fn listeners(status: &GatewayStatus) -> String {
+    let mut table = Table::new(vec!["listener", "address", "protocols"]);
+    for listener in &status.listeners {
+        let tls = if listener.tls { " over TLS" } else { "" };
+        let protocols = listener.protocols.join(", ") + tls;
+        table.row(vec![
+            listener.role.clone(),
+            listener.address.clone(),
+            protocols,
+        ]);
+    }
+    table.text()
+}
+
+fn lists(status: &GatewayStatus) -> [String; 4] {
+    let head = ["endpoint down", "service", "state"];
+    let endpoints = list(head, &status.endpoints_down, |one| {
+        let service = format!("{}/{}", one.namespace, one.service);
+        [one.url.clone(), service, one.state.clone()]
+    });
+    let head = ["circuit", "endpoint", "state"];
+    let circuits = list(head, &status.open_circuits, |one| {
+        let service = format!("{}/{}", one.namespace, one.service);
+        [
+            service,
+            one.url.clone().unwrap_or_default(),
+            one.state.replace('_', "-"),
+        ]
+    });
+    let head = ["certificate", "kind", "state", "expires"];
+    let mut certificates = list(head, &status.certificates, |one| {
+        let name = match &one.namespace {
+            Some(namespace) if one.kind != "automatic" => format!("{namespace}/{}", one.name),
+            _ => one.name.clone(),
+        };
+        [
+            name,
+            one.kind.clone(),
+            one.state.clone(),
+            time(one.not_after.as_ref()),
+        ]
+    });
+    // A table would cut the cause.
+    for one in &status.certificates.items {
+        if let Some(error) = &one.error {
+            certificates += &(harmless(&format!("{}: {error}", one.name)) + "\n");
+        }
+    }
+    let head = [
+        "rollout",
+        "namespace",
+        "status",
+        "share",
+        "step",
+        "next step",
+    ];
+    let rollouts = list(head, &status.rollouts, |one| {
+        [
+            one.id.to_string(),
+            one.namespace.clone(),
+            one.status.clone(),
+            one.share.clone(),
+            format!("{} of {}", one.step.saturating_add(1), one.steps),
+            time(one.next_at.as_ref()),
+        ]
+    });
+    [endpoints, circuits, certificates, rollouts]
+}
+
+/// A table, and how many rows it leaves out. Empty without items.
+fn list<T, const N: usize>(
+    head: [&'static str; N],
+    list: &Shortened<T>,
+    cells: impl Fn(&T) -> [String; N],
+) -> String {
+    let mut table = Table::new(head.into());
+    (list.items.iter()).for_each(|item| table.row(cells(item).into()));
+    match (list.items.is_empty(), list.omitted) {
+        (true, _) => String::new(),
+        (false, 0) => table.text(),
+        (false, omitted) => format!("{}… and {omitted} more\n", table.text()),
+    }
+}

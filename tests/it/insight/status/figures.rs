@@ -1,0 +1,211 @@
+//! `figures`: the recent requests, as the dashboard shows them.
+
+use super::{admin, by_path, until};
+use axum_core::body::Body;
+use bytes::Bytes;
+use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
+use dgate_tests::gateway::{call, proxy_to};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::{RawUpstream, TestUpstream};
+use http::{HeaderMap, Response};
+use http_body::Frame;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const FIGURES: &str = "stats/figures";
+const REQUEST: &str = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+async fn counted(process: &Process, requests: u64) -> Value {
+    until(process, FIGURES, "/total/requests", requests).await
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or_else(|| panic!("{value}"))
+}
+
+/// Fails in a different way for each path.
+fn unreliable() -> TestUpstream {
+    TestUpstream::with(async |request| {
+        let status =
+            |code: u16| HeaderMap::from_iter([("grpc-status".parse().unwrap(), code.into())]);
+        let mut response = Response::builder().header("content-type", "application/grpc");
+        let data = Frame::data(Bytes::from_static(&[0; 5]));
+        let last = match request.path() {
+            "/grpc-head" => {
+                response.headers_mut().unwrap().extend(status(14));
+                return response.body(Body::empty()).unwrap();
+            }
+            "/grpc-internal" => Frame::trailers(status(13)),
+            "/grpc-not-found" => Frame::trailers(status(5)),
+            "/grpc-ok" => Frame::trailers(status(0)),
+            path => return response.status(&path[1..]).body(Body::empty()).unwrap(),
+        };
+        let frames = [data, last].map(Ok::<_, std::convert::Infallible>);
+        let body = http_body_util::StreamBody::new(futures_util::stream::iter(frames));
+        response.body(Body::new(body)).unwrap()
+    })
+}
+
+#[tokio::test]
+async fn they_agree_with_the_figures_of_a_rollout() {
+    let (live, next) = (by_path(), unreliable());
+    let process = Process::start(json!({"resources": proxy_to(live.url())}));
+    let changes =
+        json!({"services": [{"name": "svc", "urls": [format!("h2c://{}", next.addr())]}]});
+    let rollout = json!({"changes": changes, "steps": ["100%"], "interval": "1h"});
+    admin(&process, "POST", "rollout", Some(rollout)).await;
+    for path in [
+        "/200",
+        "/404",
+        "/500",
+        "/grpc-ok",
+        "/grpc-head",
+        "/grpc-internal",
+        "/grpc-not-found",
+    ] {
+        get(process.addr(), path).await;
+    }
+    let figures = counted(&process, 7).await;
+    let rollout = admin(&process, "GET", "rollout/1", None).await;
+    let route = &figures["failing"]["items"][0];
+    assert_eq!(route["route"], "all");
+    for (name, count) in [("requests", 7), ("errors", 3), ("client_errors", 2)] {
+        assert_eq!(rollout["figures"]["candidate"][name], count, "{rollout}");
+        assert_eq!(route["figures"][name], count, "{name}: {route}");
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_breaks_off_is_an_error_and_a_client_that_leaves_is_none() {
+    let broken = RawUpstream::answering("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart");
+    let silent = RawUpstream::silent();
+    let process = Process::start(json!({"resources": proxy_to(silent.url())}));
+    let mut conn = Conn::open(process.addr()).await;
+    conn.send(REQUEST).await;
+    poll_until(DEADLINE, "the request", async || silent.connections() == 1).await;
+    conn.reset();
+    let figures = counted(&process, 1).await;
+    assert_eq!(figures["total"]["error_rate"], 0.0);
+    assert_eq!(figures["failing"]["items"], json!([]));
+
+    let urls = json!({"urls": [broken.url()]});
+    admin(&process, "PATCH", "service/default/svc", Some(urls)).await;
+    let mut conn = Conn::open(process.addr()).await;
+    conn.send(REQUEST).await;
+    assert!(conn.try_response().await.is_err());
+    // The change of the service has reset nothing.
+    let figures = counted(&process, 2).await;
+    assert_eq!(figures["busiest"]["items"][0]["figures"]["error_rate"], 0.5);
+}
+
+#[tokio::test]
+async fn the_history_fills_while_a_stream_is_open_and_its_lifetime_is_no_latency() {
+    let (plain, end) = (by_path(), Arc::new(tokio::sync::Notify::new()));
+    let ended = end.clone();
+    let stream = RawUpstream::start(move |mut conn| {
+        let ended = ended.clone();
+        async move {
+            conn.read_head().await?;
+            let head = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
+            conn.write(format!("{head}1\r\n:\r\n")).await?;
+            ended.notified().await;
+            conn.write("0\r\n\r\n").await?;
+            conn.close().await
+        }
+    });
+    let process = Process::start(json!({"resources": {
+        "services": [{"name": "plain", "urls": [plain.url()]}, {"name": "stream", "urls": [stream.url()]}],
+        "routes": [{"name": "plain", "paths": ["/p/**"], "service": "plain"}, {"name": "stream", "paths": ["/"], "service": "stream"}],
+    }}));
+    for path in ["/p/302", "/p/302", "/p/500", "/nowhere"] {
+        get(process.addr(), path).await;
+    }
+    counted(&process, 4).await;
+    let (mut conn, sent) = (Conn::open(process.addr()).await, Instant::now());
+    conn.send(REQUEST).await;
+    conn.read_head().await;
+    let until_head = sent.elapsed();
+
+    let steps = async || admin(&process, "GET", FIGURES, None).await["history"].take();
+    let before = steps().await.as_array().unwrap().len();
+    poll_until(DEADLINE, "a step", async || {
+        !steps().await[before].is_null()
+    })
+    .await;
+    end.notify_one();
+    let figures = counted(&process, 5).await;
+    let history = figures["history"].as_array().unwrap();
+    let rate = |name: &str| -> f64 {
+        history
+            .iter()
+            .map(|step| number(&step["per_second"][name]))
+            .sum()
+    };
+    assert!(rate("3xx") > 0.0 && rate("3xx") <= 0.4, "{figures}");
+    for name in ["4xx", "5xx", "errors", "upstream_errors"] {
+        assert!(rate(name) > 0.0 && rate(name) <= 0.2, "{name}: {figures}");
+    }
+    let route = &figures["busiest"]["items"][1];
+    assert_eq!(
+        (&route["route"], &figures["busiest"]["omitted"]),
+        (&json!("stream"), &json!(0))
+    );
+    let p99 = number(&route["figures"]["latency_p99_ms"]);
+    assert!(p99 <= until_head.as_secs_f64() * 1000.0, "{route}");
+}
+
+#[tokio::test]
+async fn many_routes_give_short_lists_and_exact_counts() {
+    let route = |n: usize| {
+        let mock = json!({"name": "mock", "config": {"status": if n < 12 { 500 } else { 200 }}});
+        json!({"name": format!("r{n:02}"), "paths": [format!("/{n}")], "plugins": [mock]})
+    };
+    let routes: Vec<_> = (0..1000).map(route).collect();
+    let process = Process::start(json!({"resources": {"routes": routes}}));
+    for n in (0..40).chain([30, 30, 11]) {
+        get(process.addr(), &format!("/{n}")).await;
+    }
+    let figures = counted(&process, 43).await;
+    for (list, first, omitted) in [
+        ("busiest", ["r30", "r11", "r00"], 30),
+        ("failing", ["r11", "r00", "r01"], 2),
+    ] {
+        let items = figures[list]["items"].as_array().unwrap();
+        let names: Vec<_> = items
+            .iter()
+            .map(|item| item["route"].as_str().unwrap())
+            .collect();
+        assert_eq!((&names[..3], names.len()), (&first[..], 10));
+        assert_eq!(figures[list]["omitted"], omitted);
+    }
+    // A route that only fails has no latency, rather than a good one.
+    assert!(figures["failing"]["items"][0]["figures"]["latency_p50_ms"].is_null());
+
+    let stats = admin(&process, "GET", "stats", None).await;
+    assert_eq!(stats["figures"]["total"]["errors"], 13);
+    assert_eq!(stats["routes"][30]["figures"]["requests"], 3);
+
+    // The status of a large configuration is reused, but not after a change.
+    until(&process, "status", "/resources/routes", 1000).await;
+    let path = "/api/v1/route/default/r999";
+    call(process.admin_addr(), "DELETE", path, &[], None).await;
+    let status = admin(&process, "GET", "status", None).await;
+    assert_eq!(status["resources"]["routes"], 999);
+}
+
+#[test]
+fn percentiles_tell_close_latencies_apart_from_microseconds_to_minutes() {
+    for base in [80_u64, 1_001, 100_000, 1_000_001, 600_000_000] {
+        let (tally, micros) = (dgate_core::metrics::Tally::default(), |percent: u64| {
+            base * percent / 100
+        });
+        for (count, percent) in [(50, 100), (40, 105), (9, 110), (1, 300)] {
+            (0..count).for_each(|_| tally.ended(true, Duration::from_micros(micros(percent))));
+        }
+        for (q, percent) in [(0.0, 100), (0.5, 100), (0.9, 105), (0.99, 110), (1.0, 300)] {
+            let ratio = tally.read().quantile(q).unwrap() * 1e6 / micros(percent) as f64;
+            assert!((0.968..1.0001).contains(&ratio), "{base}, {q}: {ratio}");
+        }
+    }
+}
