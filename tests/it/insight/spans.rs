@@ -378,7 +378,8 @@ async fn a_copy_continues_the_trace_and_a_cache_hit_has_no_attempt() {
     get(traced.gateway.addr(), "/").await;
     let hit = traced.next().await;
     let names: Vec<_> = hit.spans.iter().map(|span| &span.name).collect();
-    assert_eq!(names, ["GET /**", "plugin cache handler"]);
+    let expected = ["GET /**", "plugin cache request", "plugin cache handler"];
+    assert_eq!(names, expected);
 }
 
 #[tokio::test]

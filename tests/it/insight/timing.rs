@@ -136,7 +136,7 @@ async fn the_upstream_keeps_its_timings_and_no_cache_gets_those_of_the_gateway()
     let gateway = TestGateway::configured(bundle, config);
     let miss = debugged(&gateway, "/").await;
     assert_eq!(miss.header("server-timing"), Some("db;dur=53"));
-    assert!(entries(&miss)[1].starts_with("attempt 1 "));
+    assert!(entries(&miss)[2].starts_with("attempt 1 "));
     assert_eq!(miss.header("cache-control"), Some("no-store, no-transform"));
     for name in ["cdn-cache-control", "surrogate-control", "x-accel-expires"] {
         assert_eq!(miss.header(name), None, "{name}");
@@ -147,7 +147,8 @@ async fn the_upstream_keeps_its_timings_and_no_cache_gets_those_of_the_gateway()
     assert_eq!(timings, ["db;dur=53"]);
     assert!(plain.header("cache-control").unwrap().starts_with("public"));
     let hit = debugged(&gateway, "/").await;
-    assert_eq!(entries(&hit), ["plugin cache handler", "total"]);
+    let expected = ["plugin cache request", "plugin cache handler", "total"];
+    assert_eq!(entries(&hit), expected);
     assert_eq!(upstream.requests().len(), 1);
 }
 
