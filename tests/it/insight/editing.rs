@@ -140,7 +140,7 @@ async fn references_lead_both_ways_and_name_the_file() {
     assert!(!secret.to_string().contains(SECRET));
     for (path, status) in [
         ("route?key=default/none", 404),
-        ("route?key=users", 400),
+        ("route?key=users", 404),
         ("route", 400),
         ("x?key=a/b", 404),
     ] {
@@ -165,7 +165,7 @@ async fn a_check_places_each_kind_of_error_and_writes_nothing() {
         ("name: a\nservice: users\npaths: [/plain]\n", 3, "plain"),
         ("name: a\npaths: [/a]\nname: b\n", 3, "name"),
         (
-            "name: a\npaths: [/a]\nservice: users\nplugins:\n  - name: cors\n  - name: rate-limt\n",
+            "name: a\npaths: [/a]\nservice: users\nplugins:\n  - name: request-id\n  - name: rate-limt\n",
             6,
             "rate-limt",
         ),
@@ -213,8 +213,7 @@ async fn a_check_places_errors_in_the_source_of_this_module_only() {
         error["detail"].as_str().unwrap().contains("default/tag"),
         "{library}"
     );
-    let source =
-        "import { env } from 'cloudflare:workers';\nthrow new Error('invalid: ' + env.KEY);";
+    let source = "throw new Error('invalid: ' + process.env.KEY);";
     let thrown =
         module(json!({"name": "new", "source": source, "env": {"KEY": {"secret": "token"}}})).await;
     let text = thrown["errors"].to_string();

@@ -62,10 +62,9 @@ pub(super) async fn search(call: Call<SearchQuery>) -> Answer<SearchResults> {
 
 pub(super) async fn references(call: Call<ReferencesQuery>) -> Answer<References> {
     let (kind, state) = (kind(call.parameter("kind"))?, call.control().state());
-    let key = call.query.key.and_then(|path| key_at(kind, &path));
-    let key = key.ok_or_else(|| {
-        Refusal::malformed("the query: key must be NAMESPACE/NAME, or the name of a namespace")
-    })?;
+    let missing = || Refusal::malformed("the query: missing field `key`");
+    let key = key_at(kind, &call.query.key.ok_or_else(missing)?)
+        .ok_or_else(|| Refusal::not_found("a key is NAMESPACE/NAME, or the name of a namespace"))?;
     let work = move || -> Answer<References> {
         let stored = state.get(&key).ok_or_else(|| absent(&key))?;
         let needed = ledger::references(&stored.spec);

@@ -1,5 +1,6 @@
 //! The messages of the endpoints that editors need: search, references, checks, and tries of modules.
 
+use crate::resource::Kind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,6 +12,7 @@ pub(crate) struct SearchQuery {
     /// Words that must all occur in the name, the namespace, a tag or the summary, in any case. `tag:NAME` needs exactly this tag.
     pub(crate) q: Option<String>,
     /// Only resources of this kind.
+    #[schemars(extend("enum" = Kind::ALL.map(Kind::singular)))]
     pub(crate) kind: Option<String>,
     /// Only resources of this namespace.
     pub(crate) namespace: Option<String>,

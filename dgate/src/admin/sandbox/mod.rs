@@ -183,7 +183,8 @@ async fn exchange(
         Ok::<(), String>(())
     };
     if let Err(cause) = timeout_at(end, read).await.unwrap_or_else(|_| Err(late())) {
-        tried.error = Some(format!("the response body is incomplete: {cause}"));
+        let incomplete = format!("the response body is incomplete: {cause}");
+        tried.error.get_or_insert(incomplete);
     }
     let truncated = bytes.len() > SHOWN;
     bytes.truncate(SHOWN);

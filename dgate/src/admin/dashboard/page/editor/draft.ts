@@ -63,7 +63,7 @@ export class Draft {
   readonly subject: Subject;
   readonly view: View;
   /** Says whether the edit is saved and valid. */
-  readonly status = h("span", { class: "row", role: "status" });
+  readonly status = h("span", { class: "row verdict", role: "status" });
   base: Base;
   parts: Parts;
   readonly #name: string;

@@ -4,7 +4,6 @@ import { get, isAbort, path, request } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import type { Editor, Mark } from "../editor/code.ts";
 import type { Draft, Position } from "../editor/draft.ts";
-import { coloured, tokenize } from "../editor/highlight.ts";
 import { linkTo, pathOf, recall, remember, type Summary } from "../editor/stored.ts";
 import { count, seconds } from "../format.ts";
 import { badge, button, field, panel, problem, select, sentence } from "../ui.ts";
@@ -161,9 +160,6 @@ function outcome({ route, response, error, duration_ms, log, log_dropped }: Trie
       h("pre", {}, module && module !== name && `${module}: `, message),
       at && h("button", { type: "button", onclick: () => editor.goTo(at.line, at.column) }, `Line ${at.line}`),
     );
-  const text = response?.body ?? "";
-  const isJson = response?.headers.some(([name, value]) => name === "content-type" && value?.includes("json"));
-  const shown = isJson && text.length < 50_000 ? tokenize(text, "script").map((line) => [coloured(line), "\n"]) : text;
   return [
     h(
       "div",
@@ -185,7 +181,16 @@ function outcome({ route, response, error, duration_ms, log, log_dropped }: Trie
         { class: "code response", role: "group", "aria-label": "Response", tabindex: 0 },
         response.headers.map(([name, value]) => [h("span", { class: "muted" }, `${name}: `), value, "\n"]),
         response.headers.length > 0 && "\n",
-        response.body === null ? h("span", { class: "muted" }, "The body is not text.") : shown,
+        response.body === null ? h("span", { class: "muted" }, "The body is not text.") : readable(response.body),
       ),
   ];
+}
+
+/** Indents JSON, unless parsing would change one of its values. */
+function readable(text: string): string {
+  try {
+    const value = JSON.parse(text);
+    if (JSON.stringify(value) === text.trim()) return JSON.stringify(value, null, 2);
+  } catch {}
+  return text;
 }
