@@ -95,7 +95,7 @@ async fn a_healthy_gateway_says_so_and_names_its_listeners() {
 
 #[tokio::test]
 async fn it_needs_credentials_and_says_who_asks_and_whether_it_may_write() {
-    let key = "a key of sixteen characters";
+    let key = "the-key-of-ann-0123456789";
     let auth = json!({"type": "key", "keys": [{"name": "ann", "key": key}]});
     let process = Process::start(json!({"admin": {"auth": auth, "watch_only": true}}));
     for path in ["/api/v1/status", "/api/v1/stats/figures"] {
