@@ -78,7 +78,8 @@ note: plugin `key-auth` can reject the request: the explanation checks no creden
 #[tokio::test]
 async fn it_sends_a_request_with_a_token_or_prints_one() {
     let upstream = TestUpstream::echo();
-    let gateway = TestGateway::start(proxy_to(upstream.url()));
+    let config = json!({"proxy": {"plugins": [{"name": "request-id"}]}});
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), config);
     let url = format!("{}/a/../b?c=1", gateway.url());
     let args = ["--send", "PURGE", &url, "-H", "host: a.test", "-o", "json"];
     let report: Value = output(&gateway, &args).parse().unwrap();
@@ -96,15 +97,13 @@ async fn it_sends_a_request_with_a_token_or_prints_one() {
         sent.header("x-request-id")
     );
     let timings = &report["sent"]["timings"];
+    let names = [0, 1, 2, 3].map(|at| &timings[at]["name"]);
+    assert_eq!(names, ["plugin", "attempt", "plugin", "total"]);
     assert_eq!(
-        [&timings[0]["name"], &timings[1]["name"]],
-        ["attempt", "total"]
-    );
-    assert_eq!(
-        timings[0]["description"],
+        timings[1]["description"],
         format!("1 {} 200", upstream.url())
     );
-    assert!(timings[1]["duration_ms"].is_number());
+    assert!(timings[3]["duration_ms"].is_number());
     let text = output(&gateway, &["--send", "POST", &url]);
     assert!(
         text.contains("\nSent: status 200") && text.contains(" ms  total"),
