@@ -250,6 +250,8 @@ test("an empty gateway shows how to start, and the page follows a restart with o
   assert.equal(await page.getByRole("button", { name: "Roll back" }).count(), 0);
   await goTo(page, "#/explain?url=/shop/a");
   await shows(page, "in revision 2");
+  await click(page, "Create a debug token");
+  await shows(page, `http://localhost:${new URL(gateway.proxy).port}/shop/a`);
 });
 
 test("a token that is no longer valid is asked for again, and the input stays", async (t) => {

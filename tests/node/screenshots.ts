@@ -62,6 +62,9 @@ await gateway.api("POST", "rollout", {
   changes: { modules: [{ name: "price", source: price(": price * 0.9") }] },
 });
 
+// Before the traffic, so that the charts do not end with a pause.
+const browser = await world.browser();
+
 const paths = ["products", "products", "products", "products", "search", "search", "price", "price", "checkout"];
 for (const start = Date.now(); passed < 1; passed = (Date.now() - start) / 1000 / SECONDS) {
   const path = paths[Math.floor(Math.random() * paths.length)];
@@ -70,16 +73,16 @@ for (const start = Date.now(); passed < 1; passed = (Date.now() - start) / 1000 
   await sleep(30 + 8 * Math.sin(passed * 7));
 }
 
-const browser = await world.browser();
 const shots = [
-  ["overview", "overview", 760, "light"],
-  ["logs", "logs", 440, "dark"],
-  ["explain", "explain?method=POST&url=http://shop.example.com/checkout/7", 640, "light"],
-  ["revision", "revisions/3", 400, "light"],
-  ["rollout", "rollouts/1", 720, "dark"],
-  ["module", "modules/default/price", 640, "light"],
+  ["overview", "overview", 796, "light"],
+  ["logs", "logs?q=checkout%20reset", 392, "dark"],
+  ["explain", "explain?method=POST&url=http://shop.example.com/checkout/7", 720, "light"],
+  ["revision", "revisions/3", 368, "light"],
+  ["rollout", "rollouts/1", 628, "dark"],
+  ["module", "modules/default/price", 516, "light"],
 ] as const;
 for (const [name, view, height, colorScheme] of shots) {
+  if (name === "module") await gateway.api("POST", "rollout/1/abort");
   const page = await browser.newPage({ viewport: { width: 1200, height }, colorScheme });
   await page.goto(`${gateway.admin}/#/${view}`, { waitUntil: "load" });
   await page.waitForSelector("h1");

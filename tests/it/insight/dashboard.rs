@@ -23,9 +23,8 @@ async fn script(admin: SocketAddr) -> String {
 
 /// The status of a write with these header lines.
 async fn write(admin: SocketAddr, lines: &str) -> u16 {
-    let request = format!(
-        "PUT /api/v1/namespace/default HTTP/1.1\r\n{lines}\r\nContent-Length: 2\r\n\r\n{{}}"
-    );
+    let request =
+        format!("POST /api/v1/apply HTTP/1.1\r\n{lines}\r\nContent-Length: 2\r\n\r\n{{}}");
     ask(admin, request).await.status
 }
 

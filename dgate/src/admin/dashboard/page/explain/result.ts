@@ -66,7 +66,7 @@ function service(namespace: string | undefined, one: Service): Child {
   const { attempts, detail } = one.retries;
   const limits = facts([
     ...Object.entries(one.timeouts).map(([name, value]) => [sentence(`${name} timeout`), value] as const),
-    ["Retries", attempts ? [`${attempts} `, detail && muted(prose(detail))] : "none"],
+    ["Retries", attempts ? [attempts, detail && muted(", ", prose(detail))] : "none"],
     ["Fallback", one.fallback && link("service", namespace, one.fallback)],
   ]);
   const name = [link("service", namespace, one.name), muted(one.load_balancer), state(one.breaker, "circuit ")];

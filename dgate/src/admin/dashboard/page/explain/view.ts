@@ -1,8 +1,9 @@
 // The view Explain: what the gateway would do with a request, and a debug token to time a real one.
 
-import { isAbort, request } from "../api.ts";
+import { get, isAbort, request } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { clock } from "../format.ts";
+import type { Status } from "../overview/status.ts";
 import { href, type View } from "../router.ts";
 import { button, command, empty, field, heading, panel, problem, prose, select } from "../ui.ts";
 import { type Explanation, result } from "./result.ts";
@@ -19,6 +20,14 @@ function headersOf(text: string): [name: string, value: string][] {
     if (colon < 1) throw new Error(`\`${line}\` is not a header. Write one \`name: value\` in each line.`);
     return [line.slice(0, colon).trim().toLowerCase(), line.slice(colon + 1).trim()];
   });
+}
+
+/** The address of the proxy on its own machine, for a URL that is only a path. */
+async function proxyUrl(signal: AbortSignal): Promise<string> {
+  const { listeners } = await get<Status>("status", {}, signal);
+  const proxy = listeners.find(({ role, address }) => role === "proxy" && !address.startsWith("unix:"));
+  const host = proxy?.address.replace(/^(0\.0\.0\.0|127\.0\.0\.1|\[::1?\]):/, "localhost:") ?? "localhost";
+  return `${proxy?.tls ? "https" : "http"}://${host}`;
 }
 
 export async function show(view: View): Promise<void> {
@@ -55,7 +64,8 @@ export async function show(view: View): Promise<void> {
     const { data } = await request<{ token: string; header: string; expires: string }>("POST", "explain/token");
     const id = `debug-${crypto.getRandomValues(new Uint32Array(1))[0]}`;
     lines.push(`${data.header}: ${data.token}`, `x-request-id: ${id}`);
-    const target = url.value.trim().replace(/^(?=\/|$)/, "http://localhost:8080");
+    const entered = url.value.trim();
+    const target = /^(\/|$)/.test(entered) ? (await proxyUrl(view.signal)) + entered : entered;
     const how = method.value === "HEAD" ? " -I" : method.value === "GET" ? "" : ` -X ${quoted(method.value)}`;
     fill(
       token,

@@ -3,6 +3,7 @@
 import { get, type Page } from "../api.ts";
 import { type Child, fill, h, svg } from "../dom.ts";
 import { milliseconds, time } from "../format.ts";
+import type { Status } from "../overview/status.ts";
 import { href, resourceHref, type View } from "../router.ts";
 import { empty, facts, heading, panel, statusBadge, table } from "../ui.ts";
 import { type Line, lines, row } from "./lines.ts";
@@ -76,7 +77,7 @@ function details(line: Line): HTMLElement {
 
 /** The log has no scheme, so the listeners have to tell it. */
 async function explanation(line: Line, signal: AbortSignal): Promise<string> {
-  const status = await get<{ listeners: { role: string; address: string; tls: boolean }[] }>("status", {}, signal);
+  const status = await get<Status>("status", {}, signal);
   const proxies = status.listeners.filter(({ role }) => role === "proxy");
   const port = /:\d+$/.exec(String(line.host))?.[0] ?? ":443";
   const isTls = proxies.find(({ address }) => address.endsWith(port))?.tls ?? proxies.every(({ tls }) => tls);

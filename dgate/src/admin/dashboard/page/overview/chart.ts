@@ -24,12 +24,8 @@ export interface Chart<P> {
 
 const HEIGHT = 168;
 const [LEFT, RIGHT, TOP, BOTTOM] = [58, 14, 8, 22];
-/** The lengths of the time axis in seconds, each with the distance of its labels. */
-const WINDOWS = [
-  [60, 20],
-  [300, 60],
-  [900, 300],
-] as const;
+/** The distances of labels on the time axis, in seconds. */
+const DISTANCES = [20, 60, 120, 300];
 
 /** A round distance for at most four lines of the grid. */
 function gridStep(highest: number): number {
@@ -154,9 +150,10 @@ export function chart<P extends { time: string }>(options: Chart<P>, signal: Abo
       return;
     }
     const end = timeOf(last);
-    const known = (end - timeOf(points[0] ?? last)) / 1000 + step;
-    const [length, distance] = WINDOWS.find(([length]) => known <= length + step) ?? WINDOWS[2];
-    const start = end - Math.max(length, known) * 1000;
+    // The axis grows with the history.
+    const length = Math.max(60, (end - timeOf(points[0] ?? last)) / 1000 + step);
+    const distance = DISTANCES.find((one) => (one / length) * (width - LEFT) >= 56) ?? 600;
+    const start = end - length * 1000;
     x = (time) => LEFT + ((time - start) / (end - start)) * (width - LEFT - RIGHT);
     const heights = points.map((point) => {
       const values = series.map((one) => one.value(point) ?? 0);

@@ -56,8 +56,8 @@ export function health(status: Status): Child {
       severity === "error" ? "red" : "amber",
       h("span", { class: "unseen" }, `${severity}: `),
       h("strong", {}, sentence(summary)),
+      detail && (detail.includes("\n") ? h("pre", { class: "code" }, detail) : h("span", { class: "muted" }, detail)),
       more && h("a", { href: more[1] }, more[0]),
-      detail && h("pre", { class: "code" }, detail),
     );
   });
   return problems.length ? problems : line("good", h("strong", {}, status.summary));
