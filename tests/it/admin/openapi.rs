@@ -95,7 +95,11 @@ async fn all_described_endpoints_exist_with_their_parameters() {
         let parameters = operation["parameters"].as_array().unwrap().iter();
         let query = parameters.filter(|p| p["in"] == "query").map(|p| {
             assert!(p["description"].is_string(), "{path}: {p}");
-            let other = if p["name"] == "status" { "200" } else { "1" };
+            let other = match p["name"].as_str() {
+                Some("status") => "200",
+                Some("ttl") => "1m",
+                _ => "1",
+            };
             let value = p["schema"]["enum"][0].as_str().unwrap_or(other);
             format!("{}={value}", p["name"].as_str().unwrap())
         });
