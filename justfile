@@ -212,4 +212,4 @@ kubernetes:
 [group('verify')]
 nextest:
     @just binary
-    cargo nextest run --workspace --locked --profile ci --no-fail-fast
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") cargo nextest run --workspace --locked --profile ci --no-fail-fast

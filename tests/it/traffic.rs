@@ -203,12 +203,9 @@ async fn stats_and_metrics_show_the_state_of_endpoints() {
     let mut other = bundle("shown", &[well.url()], json!({}));
     other["services"][0]["retry"] = json!(null);
     gateway.apply(other).await;
-    poll_until(DEADLINE, "at rest", async || {
+    poll_until(DEADLINE, "no series", async || {
         let metrics = gateway.admin("GET", "/metrics", None).await.text();
-        let line = metrics
-            .lines()
-            .find(|line| line.starts_with("dgate_endpoint_healthy") && line.contains(&bad.url()));
-        line.is_some_and(|line| line.ends_with(" 1"))
+        !metrics.contains(&format!("endpoint=\"{}\"", bad.url()))
     })
     .await;
 }

@@ -458,7 +458,8 @@ fn build(root: &Path, profile: &Path, stamp: &Path) {
         .expect("a profile is in a target directory");
     let built = Command::new(cargo)
         .current_dir(root)
-        .args(["build", "--quiet", "-p", "dgate", "--bin", "dgate"])
+        // As in `just binary`: with the features of the tests, no library is built again.
+        .args(["build", "--quiet", "--workspace", "--bins", "--examples"])
         .args(["--profile", name, "--target-dir"])
         .arg(target)
         .status();

@@ -100,6 +100,7 @@ mod tests {
         for number in 0..2 * MAX as u32 {
             pollers.note(IpAddr::from(number.to_be_bytes()), true, now + APART);
         }
-        assert_eq!((pollers.0.lock().len(), pollers.unaware(now)), (MAX, 1));
+        assert_eq!(pollers.0.lock().len(), MAX);
+        assert_eq!(pollers.unaware(now), 1);
     }
 }

@@ -422,8 +422,8 @@ async fn gauges_show_the_state_and_the_share_of_the_newest_rollout() {
             .filter(|line| line.contains("share") || line.ends_with(" 1"))
             .collect();
         let wanted = [
-            format!("dgate_rollout_state{{namespace=\"default\",state=\"{state}\"}} 1"),
             format!("dgate_rollout_share_ratio{{namespace=\"default\"}} {share}"),
+            format!("dgate_rollout_state{{namespace=\"default\",state=\"{state}\"}} 1"),
         ];
         assert_eq!(set, wanted);
     };

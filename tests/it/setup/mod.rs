@@ -31,7 +31,10 @@ fn with_plugin<P: Plugin>(bundle: Value) -> TestGateway {
 }
 
 /// Has the name of a built-in plugin, and counts its instances and requests.
-struct OwnRedirect(dgate::metrics::Counter);
+struct OwnRedirect {
+    requests: dgate::metrics::Counter,
+    _created: dgate::metrics::Gauge,
+}
 
 #[plugin]
 impl Plugin for OwnRedirect {
@@ -39,11 +42,15 @@ impl Plugin for OwnRedirect {
     type Config = Value;
     fn new(config: Value, setup: &Setup) -> Result<Self, BoxError> {
         let labels = [("test", config["test"].as_str().unwrap())];
-        setup.gauge("own_redirect_created", &labels).add(1);
-        Ok(Self(setup.counter("own_redirect_total", &labels)))
+        let created = setup.gauge("own_redirect_created", &labels);
+        created.add(1);
+        Ok(Self {
+            requests: setup.counter("own_redirect_total", &labels),
+            _created: created,
+        })
     }
     async fn request_handler(&self, _: &Exchange, _: Request) -> Flow<Response> {
-        self.0.add(1);
+        self.requests.add(1);
         Ok(Response::new("own".into()))
     }
 }

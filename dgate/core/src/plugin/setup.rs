@@ -253,6 +253,7 @@ impl Setup {
     }
 
     /// A counter at `/metrics`. The same name and labels give the same counter, in all instances and after a reload.
+    /// Keep it in the plugin: the series ends with its last handle.
     pub fn counter(&self, name: &str, labels: &[(&str, &str)]) -> Counter {
         Counter::new(name, labels)
     }
