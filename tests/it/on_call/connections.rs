@@ -10,7 +10,9 @@ use crate::tls::client::{Authority, Client};
 use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Response, Setup, plugin};
 use dgate_tests::client::{Conn, DEADLINE, get, poll_until};
 use dgate_tests::gateway::{TestGateway, loaded, proxy_to};
-use dgate_tests::process::{Place, Process};
+#[cfg(target_os = "linux")]
+use dgate_tests::process::Place;
+use dgate_tests::process::Process;
 use dgate_tests::upstream::{RawUpstream, TestUpstream};
 use serde_json::{Value, json};
 

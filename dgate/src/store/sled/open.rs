@@ -35,6 +35,7 @@ pub(super) struct Inner {
     log: File,
     synced: File,
     /// The length of the log when space behind its end was last reserved, and its number of blocks after that.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
     reserved: Mutex<Option<(u64, u64)>>,
     _lock: File,
 }
