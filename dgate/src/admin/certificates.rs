@@ -101,7 +101,7 @@ pub(crate) struct Configured {
 }
 
 /// The certificates of the listeners, the domains and the services.
-pub(crate) fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
+fn configured(gateway: &DGate, status: &Status) -> Vec<Configured> {
     let mut all = Vec::new();
     let mut add = |place, namespace: &str, name: &str, not_after: Option<OffsetDateTime>| {
         all.extend(not_after.map(|not_after| Configured {

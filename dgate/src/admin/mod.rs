@@ -31,7 +31,7 @@ mod status;
 mod status_listener;
 
 #[cfg(feature = "cli")]
-pub(crate) use certificates::{Configured, configured as configured_certificates};
+pub(crate) use certificates::{Configured, expiring as expiring_certificates};
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::Endpoint;
 #[cfg(feature = "cli")]

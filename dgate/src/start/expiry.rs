@@ -1,7 +1,7 @@
 //! Reports certificates that expire soon, once a day. Automatic ones are left out, because their renewal reports its
-//! own failures, and some never last as long as [`SOON`].
+//! own failures, and some never last 30 days.
 
-use crate::admin::{Configured, Status, configured_certificates};
+use crate::admin::{Configured, Status, expiring_certificates};
 use crate::gateway::DGate;
 use crate::resource::rfc3339;
 use std::collections::HashMap;
@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
 
-const SOON: time::Duration = time::Duration::days(30);
 const REPEAT: Duration = Duration::from_secs(24 * 60 * 60);
 const PAUSE: Duration = Duration::from_secs(10);
 /// The most records at a time. The other certificates follow after the pause.
@@ -43,17 +42,8 @@ pub(super) fn watch(gateway: DGate, status: Arc<Status>) -> JoinSet<()> {
 
 fn expiring(gateway: &DGate, status: &Status) -> Vec<Expiring> {
     let now = OffsetDateTime::now_utc();
-    let all = configured_certificates(gateway, status).into_iter();
-    #[cfg(feature = "cluster")]
-    let all = all.chain(gateway.cluster().and_then(|node| {
-        Some(Configured {
-            place: "cluster.tls",
-            namespace: String::new(),
-            name: String::new(),
-            not_after: OffsetDateTime::from_unix_timestamp(node.first_expiry()?).ok()?,
-        })
-    }));
-    all.filter(|one| one.not_after - now < SOON)
+    expiring_certificates(gateway, status)
+        .into_iter()
         .map(|certificate| Expiring {
             has_expired: certificate.not_after < now,
             certificate,

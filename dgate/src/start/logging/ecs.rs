@@ -87,6 +87,7 @@ fn standard<'a>(
         "peer" => ("source.address", text),
         "exchange.id" => ("http.request.id", text),
         "trace_id" => ("trace.id", text),
+        "span_id" => ("span.id", text),
         "method" => ("http.request.method", text),
         "referer" => ("http.request.referrer", text),
         "protocol" => ("http.version", text.strip_prefix("HTTP/")?),
