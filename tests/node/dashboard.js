@@ -18,13 +18,7 @@ export async function dashboard(t, { config, at = "", prepare, ...options } = {}
   const gateway = await configured(config);
   t.after(gateway.close);
   await prepare?.(gateway);
-  let base = gateway.admin;
-  if (process.env.DASHBOARD_DEV) {
-    const dev = await world.listen((await import(process.env.DASHBOARD_DEV)).handler(base));
-    t.after(dev.close);
-    base = dev.url;
-  }
-  return { gateway, page: await open(t, `${base}/${at}`, options) };
+  return { gateway, page: await open(t, `${gateway.admin}/${at}`, options) };
 }
 
 /** Opens a URL in a new browser context with the `options` of Playwright. */
@@ -32,7 +26,6 @@ export async function open(t, url, options = {}) {
   browser ??= world.browser();
   const context = await (await browser).newContext({ viewport: { width: 1280, height: 800 }, ...options });
   const page = await context.newPage();
-  if (process.env.DASHBOARD_WAIT) page.setDefaultTimeout(Number(process.env.DASHBOARD_WAIT));
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.stack));
   page.on("console", (line) => /Content.Security.Policy|Trusted/.test(line.text()) && faults.push(line.text()));
