@@ -514,3 +514,24 @@ async fn readers_can_check_resources_but_run_no_module() {
         assert_eq!(reply.status, status, "{path}: {}", reply.text());
     }
 }
+
+#[tokio::test]
+async fn a_dry_run_gives_readers_no_secret() {
+    let with = |source: &str| json!({"name": "m", "source": source, "env": {"K": {"secret": "t"}}});
+    let stored = with("export const requestHandler = () => 'hello';");
+    let resources = json!({"secrets": [{"name": "t", "data": "hush-hush"}], "modules": [stored]});
+    let process = Process::start(json!({"admin": {"watch_only": true}, "resources": resources}));
+    let telling = with("throw new Error(process.env.K)");
+    for (query, module, status) in [
+        ("", &stored, 200),
+        ("", &telling, 403),
+        ("&reload=true", &telling, 403),
+    ] {
+        let (path, body) = (
+            format!("/api/v1/apply?dry_run=true{query}"),
+            json!({"modules": [module]}),
+        );
+        let reply = call(process.admin_addr(), "POST", &path, &[], Some(body)).await;
+        assert_eq!(reply.status, status, "{}", reply.text());
+    }
+}
