@@ -92,6 +92,8 @@ test("a failing request leads from the chart to the log, its explanation and its
 test("the log is live, keeps its filters in the URL, and searches beyond its first page", async (t) => {
   const prepare = async (gateway) => {
     await visit(gateway, "/shop/needle");
+    // Workers hand over their records in batches, so only a read makes this one the oldest.
+    while (!JSON.stringify(await gateway.api("GET", "logs")).includes("needle"));
     for (let round = 0; round < 12; round++) {
       await Promise.all(Array.from({ length: 10 }, () => visit(gateway, "/shop/hay")));
     }
