@@ -2,7 +2,7 @@
 //! that does not exist, and writes no record. `snapshot/explain` continues from there.
 
 use super::origin::tells_origin;
-use super::{DGate, access, ingress};
+use super::{DGate, access, debug_token, ingress};
 use crate::server::{ConnInfo, TlsInfo};
 use crate::snapshot::explain::Inquiry;
 use crate::snapshot::explain::report::{ExplainedRequest, Explanation};
@@ -31,6 +31,7 @@ impl DGate {
         let sound = ingress::check(&req, &settings, true);
         let host = ingress::host_of(&req);
         let (client, _) = ingress::client(&mut req, host.as_ref(), Some(&conn), &settings);
+        req.headers_mut().remove(debug_token::HEADER);
         let ctx = trace::begin(&mut req, client);
         settings.prepare(&ctx, &req);
         let host = host.as_ref().and_then(|h| h.to_str().ok()).unwrap_or("");

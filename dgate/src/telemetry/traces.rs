@@ -20,7 +20,9 @@ pub(super) fn tracer(sampling: Sampling, queue: Arc<Queue<Trace>>) -> Tracer {
             queue.account.add(trace.dropped.into());
             queue.account.dropped(trace.dropped.into(), Loss::SpanLimit);
         }
-        queue.push(trace);
+        if !trace.spans.is_empty() {
+            queue.push(trace);
+        }
     })
 }
 

@@ -149,6 +149,18 @@ async fn spans_form_a_tree_and_each_request_names_its_own_span() {
 }
 
 #[tokio::test]
+async fn a_span_never_has_the_name_of_another_pattern() {
+    let upstream = TestUpstream::echo();
+    let mut bundle = proxy_to(upstream.url());
+    bundle["routes"][0]["paths"] = json!(["/carts", "~^/orders/[0-9]+$"]);
+    let traced = Traced::start(bundle, 1.0);
+    assert_eq!(traced.get("/orders/7", "").await.status, 200);
+    let root = &traced.next().await.spans[0];
+    assert_eq!(root.name, "GET");
+    assert_has(root, json!({"http.route": null, "dgate.route": "all"}));
+}
+
+#[tokio::test]
 async fn each_retry_has_its_own_span() {
     let count = AtomicUsize::new(0);
     let upstream = TestUpstream::with(move |_| {
@@ -323,10 +335,14 @@ async fn a_request_that_is_not_sampled_keeps_its_trace_context() {
 }
 
 /// The number of traces of requests that begin at once.
-fn sampled(ratio: f64, requests: u64, header: impl Fn(u64) -> (&'static str, String)) -> usize {
+fn sampled(
+    (ratio, parent_based): (f64, bool),
+    requests: u64,
+    header: impl Fn(u64) -> (&'static str, String),
+) -> usize {
     use dgate_core::layer::trace::{Record, begin_recorded};
     let count = Arc::new(AtomicUsize::new(0));
-    let (counter, parent_based) = (count.clone(), true);
+    let counter = count.clone();
     let sampling = Sampling {
         ratio,
         parent_based,
@@ -343,7 +359,9 @@ fn sampled(ratio: f64, requests: u64, header: impl Fn(u64) -> (&'static str, Str
 
 #[test]
 fn the_share_holds_for_ids_that_count_up() {
-    let count = sampled(0.1, 5000, |n| ("x-request-id", format!("{n:032x}")));
+    let count = sampled((0.1, false), 5000, |n| {
+        ("x-request-id", format!("{n:032x}"))
+    });
     assert!((400..600).contains(&count), "{count}");
 }
 
@@ -351,10 +369,13 @@ fn the_share_holds_for_ids_that_count_up() {
 fn clients_cannot_have_every_request_sampled() {
     let started = std::time::Instant::now();
     let flagged = |_| ("traceparent", format!("00-{TRACE}-{PARENT}-01"));
-    let count = sampled(0.0, 10_000, flagged);
+    let count = sampled((0.0, true), 10_000, flagged);
     let most = (started.elapsed().as_secs() as usize + 2) * 1000;
     assert!((1000..=most).contains(&count), "{count}");
-    assert_eq!(sampled(1.0, 2500, flagged), 2500);
+    assert_eq!(sampled((1.0, true), 2500, flagged), 2500);
+    // The request id becomes the trace id.
+    let count = sampled((0.5, true), 1000, |_| ("x-request-id", TRACE.to_owned()));
+    assert!((350..650).contains(&count), "{count}");
 }
 
 #[tokio::test]

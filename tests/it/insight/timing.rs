@@ -180,6 +180,25 @@ async fn no_token_reaches_an_upstream_a_module_or_a_mirror() {
 }
 
 #[tokio::test]
+async fn neither_the_router_nor_an_explanation_sees_a_token() {
+    let upstream = TestUpstream::echo();
+    let mut bundle = proxy_to(upstream.url());
+    bundle["routes"][0]["headers"] = json!({"x-dgate-debug": "wrong"});
+    let gateway = TestGateway::start(bundle);
+    assert_eq!(ask(gateway.addr(), request("/", "wrong")).await.status, 404);
+    let asked = json!({"url": "/", "headers": {"x-dgate-debug": "wrong"}});
+    let reply = call(
+        gateway.admin_addr(),
+        "POST",
+        "/api/v1/explain",
+        &[],
+        Some(asked),
+    )
+    .await;
+    assert_eq!(reply.json()["outcome"], "no_route");
+}
+
+#[tokio::test]
 async fn many_spans_and_long_names_fit_into_a_small_header() {
     let upstream = TestUpstream::echo();
     let names: Vec<_> = (0..30).map(|n| format!("{}{n}", "m".repeat(60))).collect();

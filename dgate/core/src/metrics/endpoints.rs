@@ -66,11 +66,14 @@ impl EndpointMetrics {
         }
     }
 
-    /// Records an attempt without a response.
-    pub(crate) fn failed(&self, latency: Duration) {
+    /// Records an attempt without a response. Without `is_to_blame`, as for an invalid upload, it says nothing about the
+    /// state of the endpoint.
+    pub(crate) fn failed(&self, latency: Duration, is_to_blame: bool) {
         self.count(FAILED, latency);
-        // An endpoint that has never responded probably has a wrong address.
-        self.missed(MISSES);
+        if is_to_blame {
+            // An endpoint that has never responded probably has a wrong address.
+            self.missed(MISSES);
+        }
         if let Some(tally) = &self.tally {
             tally.ended(false, latency);
         }

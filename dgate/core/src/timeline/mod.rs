@@ -162,6 +162,12 @@ impl Timeline {
         let mut state = self.shared.state.lock();
         if state.begun >= MOST_SPANS {
             state.dropped = state.dropped.saturating_add(1);
+            // After the end of the exchange, no later span may come that reports the number.
+            if state.root.is_none() {
+                let dropped = take(&mut state.dropped);
+                drop(state);
+                shared.export(Vec::new(), dropped);
+            }
             return None;
         }
         state.begun += 1;

@@ -14,7 +14,7 @@ pub struct Trace {
     pub id: [u8; 16],
     /// The `tracestate` of the request.
     pub state: Option<String>,
-    /// The span of the exchange comes first. A span that ends after it arrives alone.
+    /// The span of the exchange comes first. A span that ends after it arrives alone, and so does a later `dropped`.
     pub spans: Vec<Span>,
     /// The number of spans above the limit of the exchange.
     pub dropped: u32,

@@ -16,9 +16,9 @@ pub(super) type Sink = Arc<dyn Fn(Trace) + Send + Sync>;
 /// Which requests are sampled.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampling {
-    /// The share of the traces, from 0 to 1. The trace id decides, so all nodes agree.
+    /// The share of the traces, from 0 to 1.
     pub ratio: f64,
-    /// Whether the sampled flag of a valid `traceparent` decides instead.
+    /// Whether the sampled flag of a valid `traceparent` decides instead. Otherwise the trace id decides, so all nodes agree.
     pub parent_based: bool,
 }
 
@@ -46,12 +46,13 @@ impl Tracer {
     /// `is_inherited`: the context came with the request.
     pub(crate) fn samples(&self, context: &Context, is_inherited: bool) -> bool {
         let ratio = self.sampling.ratio;
-        if is_inherited && self.sampling.parent_based {
-            // By chance and not by the id, because such a client may always send the same one.
-            return context.is_sampled()
-                && (ratio >= 1.0 || self.admits() || fastrand::f64() < ratio);
+        // By chance and not by the id, because a client may always send the same one, also as its request id.
+        let is_drawn = || fastrand::f64() < ratio;
+        match (self.sampling.parent_based, is_inherited) {
+            (true, true) => context.is_sampled() && (ratio >= 1.0 || self.admits() || is_drawn()),
+            (true, false) => is_drawn(),
+            (false, _) => fraction(context.last_digits()) < ratio,
         }
-        fraction(context.last_digits()) < ratio
     }
 
     fn admits(&self) -> bool {

@@ -168,6 +168,12 @@ impl std::fmt::Debug for TlsConfig {
     }
 }
 
+impl TimeoutsConfig {
+    /// The default of `connect`. It allows for two lost packets, which are sent again after 1 s and after 3 s (RFC 6298).
+    #[doc(hidden)]
+    pub const CONNECT: Duration = Duration::from_secs(5);
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
     pub(crate) connect: Option<Duration>,
@@ -180,8 +186,7 @@ impl Default for Timeouts {
     fn default() -> Self {
         let secs = |s| Some(Duration::from_secs(s));
         Self {
-            // Allows for two lost packets, which are sent again after 1 s and after 3 s (RFC 6298).
-            connect: secs(5),
+            connect: Some(TimeoutsConfig::CONNECT),
             // Long polls take 30 to 50 s.
             request: secs(60),
             attempt: None,

@@ -10,7 +10,7 @@ use dgate_core::layer::UpstreamPathLayer;
 use dgate_core::layer::retry::{Condition, RetryConfig};
 use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
 use dgate_core::pipeline::Answer;
-use dgate_core::upstream::Via;
+use dgate_core::upstream::{TimeoutsConfig, Via};
 use dgate_core::{Body, BoxError, BoxFuture, Error, Exchange, Request, Response};
 use dgate_core::{Pipeline, Target, Upstream, units};
 use futures_util::FutureExt;
@@ -22,9 +22,6 @@ use tower_layer::{Layer, layer_fn};
 
 /// Maximum number of listed endpoints.
 const MOST: usize = 50;
-
-/// The default of `timeouts.connect`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds the service of a route, if it has one. The request is rejected if it cannot be forwarded.
 pub(super) fn explain(
@@ -168,7 +165,9 @@ fn timeouts(
 ) -> ExplainedTimeouts {
     let (own, shared) = (&spec.timeouts, &service.timeouts);
     let connect = own.connect.or(shared.connect);
-    let connect = connect.map_or(Some(CONNECT_TIMEOUT), |limit| limit.get().map(Into::into));
+    let connect = connect.map_or(Some(TimeoutsConfig::CONNECT), |limit| {
+        limit.get().map(Into::into)
+    });
     let attempt = own.attempt.or(shared.attempt).and_then(|limit| limit.get());
     let per_try = retry.per_try_timeout.filter(|_| retry.attempts > 0);
     let attempt = attempt.into_iter().chain(per_try).map(Duration::from).min();

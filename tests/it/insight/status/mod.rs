@@ -138,6 +138,25 @@ async fn a_dead_endpoint_shows_without_health_checks_although_retries_hide_it() 
 }
 
 #[tokio::test]
+async fn an_invalid_upload_is_no_failure_of_the_endpoint() {
+    use dgate_tests::{client::Conn, upstream::RawUpstream};
+    let upstream = RawUpstream::silent();
+    let process = Process::start(json!({"resources": proxy_to(upstream.url())}));
+    let mut conn = Conn::open(process.addr()).await;
+    let start = "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n";
+    conn.send(start).await;
+    poll_until(DEADLINE, "the attempt", async || {
+        upstream.connections() == 1
+    })
+    .await;
+    conn.send("zz\r\n").await;
+    assert_eq!(conn.read_response().await.status, 400);
+    let status = until(&process, "status", "/traffic/requests", 1).await;
+    assert_eq!(status["summary"], "All is well");
+    assert_eq!(status["traffic"]["upstream_errors"], 0);
+}
+
+#[tokio::test]
 async fn an_endpoint_is_up_again_with_its_first_response() {
     let port = ClosedPort::new();
     let process = Process::start(json!({"resources": proxy_to(url(&port))}));

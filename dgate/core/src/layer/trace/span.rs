@@ -106,7 +106,8 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
 }
 
 /// The pattern of a route that names a request. The router does not keep it, because that would cost every request.
-/// Among several, it is the one that has the most segments in common with the path.
+/// Among several, it is the one that has the most segments in common with the path. Regular expressions are not
+/// evaluated, so there may be none.
 fn pattern<'a>(patterns: &'a [String], path: &str) -> Option<&'a str> {
     let likeness = |pattern: &&String| {
         let (mut segments, mut same) = (path.split('/'), 0);
@@ -124,5 +125,6 @@ fn pattern<'a>(patterns: &'a [String], path: &str) -> Option<&'a str> {
     };
     // Of equal ones, this returns the last that it sees.
     let best = patterns.iter().rev().max_by_key(likeness);
+    let best = best.filter(|best| patterns.len() == 1 || likeness(best).is_some());
     best.map(String::as_str)
 }

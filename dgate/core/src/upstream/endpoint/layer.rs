@@ -233,7 +233,7 @@ impl BalanceLayer {
         }
         let counts = !ctx.is_shadow() && !error.is_shortage();
         if let Some(metrics) = endpoint.metrics.as_ref().filter(|_| counts) {
-            metrics.failed(attempt.begun.elapsed());
+            metrics.failed(attempt.begun.elapsed(), error.blames_inside());
         }
         if let Some(admission) = attempt.admission.take() {
             admission.end(Err(&error), &set.list);
