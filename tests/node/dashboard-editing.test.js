@@ -104,6 +104,9 @@ test("breaks a module, tries it, saves it and rolls it out", async (t) => {
   await page.waitForURL(/#\/rollouts\/1$/);
   const rollout = await gateway.api("GET", "rollout/1");
   assert.deepEqual([rollout.share, rollout.changes[0].key], ["10%", "default/greet"]);
+  await gateway.api("POST", "rollout/1/abort");
+  await press(page, "Edit the candidate");
+  assert.match(await source.inputValue(), /"hi "/);
 });
 
 test("the editor indents with Tab, keeps undo, and is no trap", async (t) => {
@@ -187,6 +190,14 @@ test("an edit survives an expired login, a reload, another view and a restart", 
   await see(page, "Saved module");
   assert.match((await gateway.api("GET", "module/default/greet")).source, /kept/);
   assert.equal((await gateway.api("GET", "revision")).items[0].message, "typed before");
+
+  await box(page, "URL").fill("/?key=of-this-person");
+  await replace(box(page, "Source"), "kept", "left");
+  await page.getByRole("link", { name: "Modules" }).click();
+  await press(page, "Log out");
+  await press(dialog(page, "Discard"), "Discard");
+  await page.locator("dialog input[type=password]").waitFor();
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });
 
 test("saving keeps secrets, and every value that the person has not touched", async (t) => {
@@ -231,6 +242,20 @@ test("saving keeps secrets, and every value that the person has not touched", as
   assert.doesNotMatch(await page.evaluate(() => document.body.textContent + JSON.stringify(sessionStorage)), /second/);
   await confirm(page);
   assert.equal(await told(), 'second "value"\n# of two lines');
+});
+
+test("an id with slashes opens its own document, and the tab keeps no credential", async (t) => {
+  const documents = ["a", "/a"].map((id) => ({ collection: "things", id, data: `data of ${id}` }));
+  const prepare = apply({ collections: [{ name: "things" }], documents });
+  const { page } = await dashboard(t, { prepare, at: "#/resources/collection/default/things" });
+  await page.getByRole("link", { name: "/a", exact: true }).click();
+  await see(page, "data of /a");
+
+  await page.evaluate(() => location.assign("#/resources/new?kind=consumer"));
+  await box(page, "YAML").fill("name: ann\ncredentials: [{ key: key-of-ann-in-the-test }]\n");
+  await page.waitForFunction(() => !JSON.stringify(sessionStorage).includes("key-of-ann"));
+  await page.getByRole("link", { name: "Modules" }).click();
+  await dialog(page, "Discard").waitFor();
 });
 
 test("markup stays text in every field", async (t) => {

@@ -66,8 +66,11 @@ test("a failing request leads from the chart to the log, its explanation and its
   await shows(page.getByRole("table", { name: "Failing routes" }), "order");
   const bar = page.getByRole("region", { name: "Requests per second" }).locator(".bars.red");
   await bar.waitFor();
-  const { x, y, width, height } = await bar.boundingBox();
-  await page.mouse.click(x + width / 2, y + height / 2);
+  // The bar moves with each new point, so nothing may happen between its measurement and the click.
+  await bar.evaluate((path) => {
+    const { x, width } = path.getBoundingClientRect();
+    path.dispatchEvent(new MouseEvent("click", { bubbles: true, clientX: x + width / 2 }));
+  });
 
   const line = page.getByRole("link", { name: /^GET .*orders/ });
   await line.waitFor();

@@ -46,7 +46,7 @@ pub(crate) use engine::metrics::ModuleMetrics;
 #[cfg(feature = "admin")]
 pub(crate) use engine::metrics::publish_metrics;
 #[cfg(feature = "admin")]
-pub(crate) use engine::outside::{Outside, Said};
+pub(crate) use engine::outside::{Outside, Said, quietly};
 pub(crate) use engine::store::check_id;
 pub use engine::store::{
     Document, MemorySecrets, MemoryState, Page, Query, SecretStore, StateStore, StoreError,

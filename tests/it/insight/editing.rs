@@ -366,6 +366,40 @@ async fn a_try_reaches_the_network_only_if_asked_and_leaves_no_trace() {
 }
 
 #[tokio::test]
+async fn the_top_level_of_an_unsaved_module_stays_out_of_the_log() {
+    let process = Process::start(json!({"version": 1, "resources": shop("http://users.invalid")}));
+    let admin = process.admin_addr();
+    let source = "console.warn('key', process.env.KEY); export const requestHandler = () => 'a';";
+    let mut module = json!({"name": "tag", "source": source, "env": {"KEY": {"secret": "token"}}});
+    let checked = call(
+        admin,
+        "POST",
+        "/api/v1/check/module",
+        &[],
+        Some(module.clone()),
+    )
+    .await;
+    assert_eq!(ok(checked)["errors"], json!([]));
+    let result = ok(call(admin, "POST", TRY, &[], Some(json!({"module": module}))).await);
+    let entry = &result["log"][0];
+    assert_eq!(
+        (&entry["level"], &entry["message"]),
+        (&json!("warn"), &json!("key placeholder-for-secret-token"))
+    );
+    module["source"] = "console.log('is saved'); export const requestHandler = () => 'a';".into();
+    ok(call(
+        admin,
+        "PUT",
+        "/api/v1/module/default/tag",
+        &[],
+        Some(module),
+    )
+    .await);
+    let first = process.wait_for_line("while a module is loaded");
+    assert!(first.contains("is saved"), "{first}");
+}
+
+#[tokio::test]
 async fn a_try_reads_documents_but_stores_none_and_gets_no_secret() {
     let gateway = gateway();
     let source = "import { collection } from 'dgate/state';

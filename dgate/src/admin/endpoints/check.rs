@@ -58,7 +58,11 @@ fn checked(control: &Control, kind: Kind, text: &str, format: Format) -> Answer<
         strict: true,
         ..Options::default()
     };
-    match control.apply(ChangeSet::put(spec), &options) {
+    let apply = || control.apply(ChangeSet::put(spec), &options);
+    // The top level of a half-written module may print a secret of its `env`, and would do so at each pause in typing.
+    #[cfg(feature = "js")]
+    let apply = || crate::js::quietly(apply);
+    match apply() {
         Ok(applied) => {
             let warnings = applied.warnings.iter();
             checked.warnings = warnings.map(|one| warning(one, &key)).collect();

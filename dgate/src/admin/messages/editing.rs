@@ -162,7 +162,7 @@ pub(crate) struct TriedEvent {
     pub(crate) kind: &'static str,
     #[schemars(extend("enum" = ["debug", "info", "warn", "error"]))]
     pub(crate) level: &'static str,
-    /// The module of a console entry or an exception.
+    /// The module of a console entry or an exception. Null for the output of a top level.
     pub(crate) module: Option<String>,
     pub(crate) message: String,
     /// The topmost position of its stack trace in the source of the tried module.

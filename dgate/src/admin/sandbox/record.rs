@@ -115,7 +115,7 @@ impl Outside for Record {
             kind: if said.failure { "exception" } else { "console" },
             level: said.level,
             source_position: self.position(&said.message),
-            module: Some(said.module),
+            module: Some(said.module).filter(|name| !name.is_empty()),
             message: said.message,
         });
     }

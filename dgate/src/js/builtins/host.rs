@@ -5,6 +5,7 @@ use crate::js::engine::call::Timeout;
 use crate::js::engine::failure::thrown;
 use crate::js::engine::metrics::WAIT_UNTIL;
 use crate::js::engine::operation::Outcome;
+use crate::js::engine::outside::said_while_loading;
 use crate::js::engine::text::Text;
 use crate::js::engine::vm::{Settled, vm};
 use rquickjs::convert::List;
@@ -109,7 +110,7 @@ fn log(ctx: Ctx<'_>, Text(level): Text, Text(text): Text) -> Result<()> {
     let vm = vm(&ctx)?;
     match &*vm.current.borrow() {
         Some(call) => call.module.log(&call.exchange(), &level, &text),
-        None => tracing::info!(target: "dgate::module", "while a module is loaded: {text}"),
+        None => said_while_loading(vm.isolated.as_deref(), &level, text),
     }
     Ok(())
 }

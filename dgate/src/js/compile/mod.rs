@@ -216,6 +216,7 @@ impl Engine {
             memory: memory.unwrap_or(usize::MAX),
             test: None,
             natives: None,
+            isolated: self.0.outside.clone().filter(|o| o.is_isolated()),
         });
         let older = members.iter().find_map(|m| previous?.get(&m.module.name));
         let group = Group::new(code, self.0.clone(), older.as_ref().map(|o| &*o.0.group))
@@ -357,6 +358,7 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         memory,
         test: test.map(key),
         natives: None,
+        isolated: None,
     })
 }
 

@@ -1,6 +1,7 @@
 //! The code that a slot loads, and the names of its modules and hooks.
 
 use super::env::Env;
+use super::outside::Outside;
 use super::raw::Bytecode;
 use super::trace::Maps;
 use dgate_core::hook::HookSet;
@@ -25,6 +26,8 @@ pub(crate) struct Code {
     pub(crate) test: Option<String>,
     /// Further native functions, for a test.
     pub(crate) natives: Option<Install>,
+    /// The environment, if it [is isolated](Outside::is_isolated). It replaces the log of the process.
+    pub(crate) isolated: Option<Arc<dyn Outside>>,
 }
 
 /// What a module sees while it is loaded.

@@ -138,12 +138,7 @@ impl Meta {
     fn write(&self, exchange: &Exchange, level: &str, text: &str, cause: Cause) {
         if let Some(outside) = &self.services.outside {
             outside.said(Said {
-                level: match level {
-                    "error" => "error",
-                    "warn" => "warn",
-                    "debug" | "trace" => "debug",
-                    _ => "info",
-                },
+                level: Said::level_of(level),
                 module: self.name.to_string(),
                 message: text.to_owned(),
                 request_id: exchange.id().to_owned(),

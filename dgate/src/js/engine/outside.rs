@@ -2,6 +2,7 @@
 //! `dgate module test` and the tries of the Admin API also answer their `fetch` calls.
 
 use dgate_core::{BoxFuture, Request, Response};
+use std::cell::Cell;
 use url::Url;
 
 /// The environment of modules, as described at the top of this file.
@@ -36,10 +37,54 @@ pub(crate) trait Outside: Send + Sync + 'static {
 pub(crate) struct Said {
     /// `debug`, `info`, `warn` or `error`.
     pub(crate) level: &'static str,
+    /// Empty for the top level, which all modules of a group run together.
     pub(crate) module: String,
     /// Exceptions include their source positions.
     pub(crate) message: String,
     pub(crate) request_id: String,
     /// Whether this is an exception and not console output.
     pub(crate) failure: bool,
+}
+
+impl Said {
+    /// The level for a method of `console`.
+    pub(crate) fn level_of(method: &str) -> &'static str {
+        match method {
+            "error" => "error",
+            "warn" => "warn",
+            "debug" | "trace" => "debug",
+            _ => "info",
+        }
+    }
+}
+
+thread_local! { static QUIET: Cell<bool> = const { Cell::new(false) }; }
+
+/// Runs `work`, and drops the console output of the modules that it loads on this thread.
+#[cfg(feature = "admin")]
+pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> T {
+    /// The thread is reused, also after a panic.
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            QUIET.set(self.0);
+        }
+    }
+    let _restore = Restore(QUIET.replace(true));
+    work()
+}
+
+/// Logs console output that belongs to no hook.
+pub(crate) fn said_while_loading(isolated: Option<&dyn Outside>, level: &str, text: String) {
+    match isolated {
+        Some(outside) => outside.said(Said {
+            level: Said::level_of(level),
+            module: String::new(),
+            message: text,
+            request_id: String::new(),
+            failure: false,
+        }),
+        None if QUIET.get() => {}
+        None => tracing::info!(target: "dgate::module", "while a module is loaded: {text}"),
+    }
 }

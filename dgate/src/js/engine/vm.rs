@@ -7,6 +7,7 @@ use super::clock::Clock;
 use super::code::{Hook, TopLevel};
 use super::glue::Glue;
 use super::operation::{Outcome, Started, dom, settle, throw_dom};
+use super::outside::Outside;
 use super::raw::{Charge, Memory};
 use super::trace::Maps;
 use futures_util::future::{AbortHandle, BoxFuture};
@@ -109,6 +110,8 @@ pub(crate) struct Vm<'js> {
     /// What each module sees while it is loaded, and the index of the one that is being loaded.
     pub(crate) top_level: Arc<[TopLevel]>,
     pub(crate) loading: Cell<usize>,
+    /// Gets the console output of the top level, in a try.
+    pub(crate) isolated: Option<Arc<dyn Outside>>,
     /// The objects for each `env`, by its id.
     pub(crate) envs: RefCell<ById<Object<'js>>>,
     /// An address on the stack from before the engine was entered.
@@ -139,6 +142,7 @@ impl<'js> Vm<'js> {
         memory: Arc<Memory>,
         maps: Arc<Maps>,
         top_level: Arc<[TopLevel]>,
+        isolated: Option<Arc<dyn Outside>>,
     ) -> Self {
         Self {
             clock,
@@ -150,6 +154,7 @@ impl<'js> Vm<'js> {
             optional: RefCell::default(),
             top_level,
             loading: Cell::default(),
+            isolated,
             envs: RefCell::default(),
             stack_top: Cell::default(),
             pending: RefCell::default(),

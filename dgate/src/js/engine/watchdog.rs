@@ -81,7 +81,7 @@ impl Watched {
         {
             trigger.pull();
         }
-        if took >= self.report {
+        if took >= self.report && self.code.isolated.is_none() {
             self.report = took * 2;
             let module = self.code.names.get(index).or(self.code.test.as_ref());
             tracing::warn!(

@@ -44,6 +44,7 @@ pub(super) fn load<'js>(
         memory.clone(),
         code.maps.clone(),
         code.top_level.clone(),
+        code.isolated.clone(),
     ))
     .map_err(|_| rquickjs::Error::Unknown)?;
     vm(ctx)?.mark_stack();

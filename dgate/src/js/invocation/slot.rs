@@ -248,7 +248,7 @@ impl Slot {
         if took > SLOW {
             call.module.entered(&call.exchange(), took);
         }
-        if took > LONG {
+        if took > LONG && self.code.isolated.is_none() {
             tracing::warn!(
                 exchange.id = call.exchange().id(),
                 trace_id = call.exchange().trace(),

@@ -201,8 +201,15 @@ export async function logIn(credentials: string): Promise<void> {
 
 export const hasCredentials = () => authorization !== null;
 
+/** The names of all that this tab keeps for this gateway. */
+export function kept(): string[] {
+  const names = stored((storage) => Object.keys(storage)) ?? [];
+  return names.filter((name) => name.startsWith("dgate.") && name.endsWith(` ${address.pathname}`));
+}
+
+/** Also forgets edits and the headers of tries, which the next person at this tab must not get. */
 export function logOut(): void {
-  stored((storage) => storage.removeItem(STORED));
+  for (const name of kept()) sessionStorage.removeItem(name);
   location.reload();
 }
 

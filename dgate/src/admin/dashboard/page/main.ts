@@ -1,10 +1,10 @@
 // The page around the views: navigation, login and the state of the connection.
 
-import { hasCredentials, identify, logOut, session, shell } from "./api.ts";
+import { hasCredentials, identify, kept, logOut, session, shell } from "./api.ts";
 import { fill, h, update } from "./dom.ts";
 import { askForLogin } from "./login.ts";
 import { type Entry, href, route } from "./router.ts";
-import { badge, button, heading, problem } from "./ui.ts";
+import { badge, button, dialog, heading, problem } from "./ui.ts";
 
 const VIEWS = new Map<string, Entry>([
   ["overview", { title: "Overview", load: () => import("./overview/view.ts") }],
@@ -23,6 +23,12 @@ const links = new Map([...VIEWS].map(([name, { title }]) => [name, h("a", { href
 fill(part("views"), [...links.values()]);
 part("skip").addEventListener("click", () => main.focus());
 
+async function leave(): Promise<void> {
+  const body = h("p", {}, "This tab has changes that are not saved.");
+  const hasDraft = kept().some((name) => name.startsWith("dgate.draft "));
+  if (!hasDraft || (await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) logOut();
+}
+
 shell.logIn = askForLogin;
 shell.trouble = (text) => {
   if (part("trouble").textContent !== (text ?? "")) fill(part("trouble"), text);
@@ -35,7 +41,7 @@ shell.sessionChanged = () => {
     session.version !== firstVersion && button(`Reload for version ${session.version}`, () => location.reload()),
     !session.canWrite && badge("Read-only"),
     session.auth !== "none" && h("span", { class: "muted" }, session.name),
-    session.auth !== "none" && hasCredentials() && button("Log out", logOut),
+    session.auth !== "none" && hasCredentials() && button("Log out", leave),
   );
 };
 

@@ -30,6 +30,8 @@ export const href = (segments: (string | number)[], query?: Query) => `#/${path(
 export function resourceHref(kind: string, key: string): string {
   const parts = key.split("/");
   if (kind === "module") return href(["modules", ...parts]);
+  // An id can have empty segments, as in `/a`, which the URL of a view would lose.
+  if (kind === "document") return href(["resources", kind, ...parts.slice(0, 2), parts.slice(2).join("/")]);
   return href(["resources", kind, ...(parts.length === 1 ? ["-", key] : parts)]);
 }
 

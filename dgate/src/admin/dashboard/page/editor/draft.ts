@@ -68,6 +68,8 @@ export class Draft {
   parts: Parts;
   readonly #name: string;
   #isKept = true;
+  /** Whether the text has a credential or a private key. Browsers write the storage of a tab to the disk. */
+  #isSensitive = false;
   #timer = 0;
   #checking?: AbortController;
   #verdict?: HTMLElement;
@@ -98,8 +100,7 @@ export class Draft {
 
   edit(parts: Parts, pause = PAUSE): void {
     Object.assign(this.parts, parts);
-    const isSame = sameParts(this.parts, this.base.parts);
-    this.#isKept = remember(this.#name, isSame ? undefined : { base: this.base, parts: this.parts });
+    this.#keep();
     this.#report(this.#verdict);
     this.#checking?.abort();
     this.#checkIn(pause);
@@ -123,6 +124,12 @@ export class Draft {
     else if (key && resource) return { ...checked, key, resource, body };
   }
 
+  #keep(): void {
+    const isWanted = !this.#isSensitive && !sameParts(this.parts, this.base.parts);
+    const edit = isWanted ? { base: this.base, parts: this.parts } : undefined;
+    this.#isKept = remember(this.#name, edit) && !this.#isSensitive;
+  }
+
   #checkIn(pause: number): void {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => {
@@ -143,6 +150,11 @@ export class Draft {
     const options = { body: subject.body(this.parts), type: "application/yaml", signal };
     const { data } = await request<Checked>("POST", path("check", subject.kind), options);
     signal.throwIfAborted();
+    const isSensitive = data.resource ? !!data.sensitive && !subject.hasMore?.() : this.#isSensitive;
+    if (isSensitive !== this.#isSensitive) {
+      this.#isSensitive = isSensitive;
+      this.#keep();
+    }
     if (subject.key && data.key && data.key !== subject.key) {
       const detail = `this is \`${subject.key}\`, and it cannot be renamed: create \`${data.key}\` as a new resource`;
       data.errors = [{ pointer: "", detail }];

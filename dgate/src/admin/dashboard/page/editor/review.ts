@@ -6,7 +6,17 @@ import { go, href, resourceHref } from "../router.ts";
 import { button, dialog, field, prose, sentence, toast } from "../ui.ts";
 import { diffView, merge } from "./diff.ts";
 import { type Draft, type Parts, sameParts } from "./draft.ts";
-import { draftName, FROM_FILE, load, pathOf, type Resource, remember, type Stored } from "./stored.ts";
+import {
+  candidateName,
+  draftName,
+  FROM_FILE,
+  isRounded,
+  load,
+  pathOf,
+  type Resource,
+  remember,
+  type Stored,
+} from "./stored.ts";
 
 const notice = (text: Child) => h("p", { class: "notice warn" }, text);
 
@@ -55,6 +65,8 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
   if (!checked) return;
   const { key, resource, sensitive, warnings } = checked;
   const latest = await load(kind, key, draft.view.signal);
+  // The end of the edit would discard what the person has typed during that request.
+  if (draft.subject.body(draft.parts) !== checked.body) return review(draft, rollsOut);
   if (!draft.subject.key && latest) throw new Error(`${kind} \`${key}\` exists already: choose another name`);
   const [before, after] = [latest ? partsOf(latest.resource) : {}, partsOf(resource)];
   if (latest && sameParts(before, after) && !sensitive) {
@@ -68,6 +80,7 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
   const isCurrent = latest ? sameParts(base.parts, before) && (!sensitive || base.etag === latest.etag) : !base.etag;
   if (!isCurrent) return (await reconcile(draft, latest)) ? review(draft, rollsOut) : undefined;
   if (rollsOut && sensitive) throw new Error(`the page cannot roll out \`${sensitive.slice(1)}\`: save it instead`);
+  if (rollsOut && isRounded(resource)) throw new Error("the browser would round a large integer: save it instead");
 
   const message = h("input", { maxlength: 4096, placeholder: "Why this change?", autofocus: true });
   const plan = rollsOut ? rolloutForm() : undefined;
@@ -89,7 +102,9 @@ async function review(draft: Draft, rollsOut: boolean): Promise<void> {
     if (isOvertaken) return;
     const changes = { [`${kind}s`]: [resource] };
     const json = { ...plan?.read(), namespace: resource.namespace, message: message.value.trim(), changes };
-    target = href(["rollouts", (await request<{ id: number }>("POST", "rollout", { json })).data.id]);
+    const { id, created_at } = (await request<{ id: number; created_at: string }>("POST", "rollout", { json })).data;
+    remember(candidateName(kind, key), { created_at, edit: { base: draft.base, parts: draft.parts } });
+    target = href(["rollouts", id]);
   };
   const isConfirmed = await dialog({
     title: `${rollsOut ? "Roll out" : latest ? "Save" : "Create"} ${kind} ${key}`,

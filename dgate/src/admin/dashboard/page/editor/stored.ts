@@ -87,6 +87,9 @@ export function recall<T>(name: string): T | undefined {
 
 export const draftName = (kind: string, key = "") => `draft ${kind} ${key}`;
 
+/** The gateway drops the candidate of a rollout that fails, so the tab keeps the edit that has started it. */
+export const candidateName = (kind: string, key: string) => `candidate ${kind} ${key}`;
+
 export const linkTo = ({ kind, key }: { kind: string; key: string }, text = key) =>
   h("a", { href: resourceHref(kind, key) }, text);
 

@@ -2,9 +2,10 @@
 
 import { ApiError, get, type Page, path, poll, type Query, request, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
+import { candidateName, draftName, recall, remember } from "../editor/stored.ts";
 import { now, span, time } from "../format.ts";
 import { type Change, differences, type Revision, summary } from "../revisions/changes.ts";
-import { href, type View } from "../router.ts";
+import { go, href, resourceHref, type View } from "../router.ts";
 import { badge, button, dialog, empty, facts, heading, prose, sentence, type Tone, table } from "../ui.ts";
 import { type Shadow, shadow, type Versions, versions } from "./figures.ts";
 
@@ -82,6 +83,20 @@ async function changesOf(rollout: Rollout, signal: AbortSignal): Promise<Change[
   }
 }
 
+/** Leads back to the edit of this tab that has started a rollout. */
+function editAgain({ changes: [change], status, created_at }: Rollout): Child {
+  if (!change || status === "completed") return;
+  const { kind, key } = change;
+  const candidate = recall<{ created_at: string; edit: unknown }>(candidateName(kind, key));
+  if (candidate?.created_at !== created_at) return;
+  return button("Edit the candidate", () => {
+    const name = draftName(kind, key);
+    if (recall(name)) throw new Error(`${kind} \`${key}\` has another unsaved edit: save or discard it first`);
+    if (!remember(name, candidate.edit)) throw new Error("the storage of this tab is full");
+    go(resourceHref(kind, key));
+  });
+}
+
 async function showOne(view: View, id: string): Promise<void> {
   const { signal } = view;
   const live = h("div", { class: "stack" });
@@ -126,7 +141,7 @@ async function showOne(view: View, id: string): Promise<void> {
     const active = isActive(rollout);
     update(
       live,
-      heading([`Rollout ${id} `, statusOf(rollout)], active && session.canWrite && controls()),
+      heading([`Rollout ${id} `, statusOf(rollout)], session.canWrite && (active ? controls() : editAgain(rollout))),
       h(
         "div",
         { role: "status" },
