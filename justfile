@@ -194,7 +194,7 @@ node:
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
         dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
-        dgate/src/admin/dashboard/page examples/monitoring tests/kubernetes tests/soak tests/node/*.ts
+        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/kubernetes tests/soak tests/node/*.ts
     tests/node/node_modules/.bin/tsc -p dgate/src/admin/dashboard/page
     tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
