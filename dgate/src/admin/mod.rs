@@ -251,7 +251,9 @@ impl Admin {
             closed,
         };
         status.add_listener(Role::Admin, listener.address(), tls.is_some());
-        status.keep_history().map_err(StartError::io(what.clone()))?;
+        status
+            .keep_history()
+            .map_err(StartError::io(what.clone()))?;
         status.certificate.set(tls);
         let tls = status.certificate.clone();
         let task = tokio::spawn(listener::serve(listener, tls.clone(), None, router(shared)));

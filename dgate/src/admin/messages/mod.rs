@@ -6,16 +6,16 @@
 
 mod bodies;
 mod debug_token;
-mod figures;
 mod editing;
 mod explain;
+mod figures;
 mod queries;
 mod status;
 
 pub(crate) use bodies::*;
 pub(crate) use debug_token::*;
-pub(crate) use figures::*;
 pub(crate) use editing::*;
 pub(crate) use explain::*;
+pub(crate) use figures::*;
 pub(crate) use queries::*;
 pub(crate) use status::*;
