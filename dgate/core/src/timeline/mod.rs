@@ -9,7 +9,7 @@
 //! └─ GET                         an attempt, until the response head                 upstream/endpoint/span.rs
 //! ```
 //!
-//! Most exchanges have no [`Timeline`]. Each of these places then costs one branch.
+//! Most exchanges have no `Timeline`. Each of these places then costs one branch.
 //!
 //! This module is public for the package `dgate` only.
 
