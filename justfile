@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api rustdoc doctest install node kubernetes nextest
+verify: check-fmt check-docs deny clippy check-fuzz api doctest install node kubernetes nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -149,7 +149,7 @@ check-fuzz:
     cargo fmt --check --manifest-path tests/fuzz/Cargo.toml
     cargo clippy --quiet --manifest-path tests/fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}/fuzz" -- -D warnings
 
-# Compare the public Rust API with tests/golden/api; DGATE_BLESS=1 updates these files
+# Check the API documentation, and compare the public API with tests/golden/api; DGATE_BLESS=1 updates these files
 [group('verify')]
 api:
     #!/usr/bin/env bash
@@ -159,7 +159,7 @@ api:
     cargo fmt --check --manifest-path tests/api/Cargo.toml
     cargo clippy "${lister[@]}" -- -D warnings
     rm -rf "$target"/doc/dgate*.json "$target/api/lists"
-    RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-Z unstable-options --output-format json" \
+    RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
         cargo doc --quiet --workspace --lib --no-deps --locked
     cargo run "${lister[@]}" -- "$target/api/lists" "$target"/doc/dgate{,_core,_macros,_typescript,_plugin_*}.json
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
@@ -169,7 +169,6 @@ api:
     }
 
 # Build the API documentation with warnings as errors
-[group('verify')]
 rustdoc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 

@@ -505,7 +505,7 @@ async fn unknown_endpoints_return_problem_documents() {
         ("GET", "/api/v1/namespace/a/b", 404, "not_found"),
         ("GET", "/api/v1/service/one", 404, "not_found"),
         ("GET", "/api/v2/service", 404, "not_found"),
-        ("GET", "/", 404, "not_found"),
+        ("GET", "/unknown", 404, "not_found"),
         ("DELETE", "/api/v1/apply", 405, "method_not_allowed"),
     ] {
         problem(&gateway.admin(method, path, None).await, status, code);
