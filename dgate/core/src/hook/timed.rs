@@ -18,7 +18,7 @@ pub(super) struct Timed {
 }
 
 impl Timed {
-    /// A phase is no name of a hook, because those differ between Rust and JavaScript.
+    /// The span is named after the phase, because hooks have different names in Rust and JavaScript.
     fn begin(&self, ctx: &Exchange, phase: &str) -> Option<Timing> {
         ctx.timeline()?
             .begin_hook(self.kind, self.hooks.name(), phase)
@@ -83,7 +83,7 @@ impl Hooks for Timed {
         end(timing, self.hooks.response_modifier(ctx, res).await)
     }
 
-    /// To pass an error on is no failure of this hook.
+    /// A hook that only passes an error on has not failed.
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let timing = self.begin(ctx, "error");
         let result = self.hooks.error_handler(ctx, err).await;

@@ -132,7 +132,7 @@ impl Span {
         }
     }
 
-    /// Names an error of the gateway. It is no failure if the client has caused it.
+    /// Records an error of the gateway. An error that the client has caused does not mark the span as failed.
     pub(crate) fn set_error(&mut self, kind: ErrorKind) {
         self.add_text("dgate.error.kind", kind.code());
         let is_refusal = kind.origin() == Origin::Client && !kind.status().is_server_error();
