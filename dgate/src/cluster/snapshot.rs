@@ -17,12 +17,16 @@ use openraft::Snapshot;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The number of bytes that are read from the file at once.
 const PART: usize = 256 << 10;
 
 /// The longest pause of the sender.
 const IDLE: Duration = Duration::from_secs(30);
+
+/// The time between two log records about the progress of a transfer.
+const REPORT: Duration = Duration::from_secs(5);
 
 /// Why a second snapshot is rejected. A node without receipts answers an empty message with this text too.
 pub(super) const BUSY: &str = "this node is receiving another snapshot";
@@ -113,12 +117,21 @@ async fn store(
     mut body: Body,
 ) -> io::Result<(Ballot, Snapshot<Types>)> {
     let own = machine.clone();
+    let (mut bytes, mut reported) = (first.len(), Instant::now());
+    tracing::info!("receiving the state of the cluster");
     let mut incoming = host::blocking(move || Incoming::new(&own)?.write(&first)).await??;
     while let Some(part) = next_part(&mut body).await? {
         machine.step();
+        bytes += part.len();
+        if reported.elapsed() >= REPORT {
+            reported = Instant::now();
+            tracing::info!(bytes, "receiving the state of the cluster");
+        }
         incoming = host::blocking(move || incoming.write(&part)).await??;
     }
-    host::blocking(move || incoming.finish()).await?
+    let received = host::blocking(move || incoming.finish()).await??;
+    tracing::info!(bytes, "installing the state of the cluster");
+    Ok(received)
 }
 
 /// Checks the parts of a message, and writes them to a file. An installation cannot be undone, so nothing that it

@@ -120,6 +120,8 @@ async fn one_snapshot_is_enough_while_writes_go_on() {
     .await;
     line.open_for.store(usize::MAX, Relaxed);
     wait_for(&learner, "new-9").await;
+    learner.wait_for_line("receiving the state of the cluster");
+    learner.wait_for_line("installing the state of the cluster");
     let passed = line.passed.load(Relaxed);
     assert!(passed < 4096 * KB, "{passed} bytes");
     poll_until(DEADLINE, "a short log and no files", async || {
