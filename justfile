@@ -87,6 +87,10 @@ screenshots:
 dist:
     binary=$(dgate/dist/optimize) && static=$(dgate/dist/static) && dgate/dist/pack "$binary" target/dist "$static"
 
+# Test all ways to install, before a release. `just verify` leaves out `cargo install --git`, which compiles everything again
+check-install: binary
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
+
 # Check on Linux that everything compiles for macOS. It needs the target aarch64-apple-darwin and `pip install ziglang`
 check-macos:
     CC_aarch64_apple_darwin=$PWD/dgate/dist/macos-cc cargo check --workspace --all-targets --locked --target aarch64-apple-darwin
@@ -177,12 +181,12 @@ rustdoc:
 doctest:
     cargo test --doc --workspace --locked
 
-# Test the training traffic, the packages, `cargo install` and the program in the README with an unoptimized build
+# Test the training traffic, the packages and the program in the README with an unoptimized build
 [group('verify')]
 install:
     @just binary
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
-    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate"
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" tarball deb program
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
 # Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring and of the dashboard
