@@ -49,6 +49,7 @@ mod state;
 mod store;
 mod streaming;
 mod tables;
+mod teams;
 mod tls;
 mod tolerance;
 mod traffic;

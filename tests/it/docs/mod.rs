@@ -209,7 +209,8 @@ fn is_nothing(schema: &Value) -> bool {
 
 fn type_of(root: &Value, schema: &Value) -> String {
     let shape = inner(root, schema);
-    let or_none = if choices(schema).any(|c| c["const"] == "none") {
+    let mut nested = choices(schema).flat_map(|choice| choices(choice).chain([choice]));
+    let or_none = if nested.any(|c| c["const"] == "none") {
         " or `none`"
     } else {
         ""
