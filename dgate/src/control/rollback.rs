@@ -1,10 +1,28 @@
-//! Rolls back to the resources of an earlier revision. The result is a new revision.
+//! Rolls back to the resources of an earlier revision, or undoes the changes of one. The result is a new revision.
+//!
+//! Both compute their operations from the current state and the history. The changeset has a precondition, so that a
+//! writer in between makes it fail, on every node of a cluster. They then compute it again.
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
-use crate::resource::{Kind, Spec, State};
+use crate::ledger::Holder;
+use crate::resource::{Key, Kind, Spec, State, Stored};
+use crate::snapshot::Warning;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of attempts if other writers change the state at the same time.
 const TRIES: usize = 8;
+
+/// What to take back.
+#[derive(Clone, Copy)]
+enum Back {
+    /// All changes after this revision.
+    To(u64),
+    /// The changes of this revision.
+    Undo(u64),
+}
+
+/// The form and the owner that resources get back. `None` deletes a resource.
+type Restored = BTreeMap<Key, Option<(Spec, Holder)>>;
 
 impl Control {
     /// Commits a revision with the resources of revision `to`, or none if nothing differs. Secrets and documents stay
@@ -16,7 +34,7 @@ impl Control {
     /// [`Rejection::NoRevision`] if the revision is not stored, [`Rejection::Revision`] if other writers repeatedly
     /// change the state first, and the errors of [`Self::apply`].
     pub fn rollback(&self, to: u64, author: &str, message: &str) -> Result<Applied, Rejection> {
-        self.go_back(to, author, message, false)
+        self.rollback_with(to, author, message, &Options::default())
     }
 
     /// Returns the changes that [`Self::rollback`] would make, without committing them.
@@ -24,63 +42,185 @@ impl Control {
     /// # Errors
     /// As for [`Self::rollback`].
     pub fn try_rollback(&self, to: u64) -> Result<Applied, Rejection> {
-        self.go_back(to, "", "", true)
+        let options = Options {
+            dry_run: true,
+            ..Options::default()
+        };
+        self.rollback_with(to, "", "", &options)
     }
 
-    fn go_back(
+    /// Like [`Self::rollback`], with conditions or as a dry run.
+    pub(crate) fn rollback_with(
         &self,
         to: u64,
         author: &str,
         message: &str,
-        dry_run: bool,
+        options: &Options,
+    ) -> Result<Applied, Rejection> {
+        self.go_back(Back::To(to), author, message, options)
+    }
+
+    /// Reverts the changes of revision `id`, with the same exceptions as [`Self::rollback`]. Blocks.
+    #[cfg_attr(not(feature = "admin"), allow(dead_code))]
+    pub(crate) fn undo(
+        &self,
+        id: u64,
+        author: &str,
+        message: &str,
+        options: &Options,
+    ) -> Result<Applied, Rejection> {
+        self.go_back(Back::Undo(id), author, message, options)
+    }
+
+    fn go_back(
+        &self,
+        back: Back,
+        author: &str,
+        message: &str,
+        options: &Options,
     ) -> Result<Applied, Rejection> {
         let mut tries = 1;
         loop {
-            let current = self.committed();
-            let options = Options {
-                dry_run,
-                expected_revision: Some(current.revision()),
-                ..Options::default()
+            let (current, mut options) = (self.committed(), options.clone());
+            let read = current.revision();
+            let (mut restored, revoked) = match back {
+                Back::To(to) => {
+                    options.expected_revision = Some(read);
+                    self.ledger()
+                        .revision(to)?
+                        .ok_or(Rejection::NoRevision(to))?;
+                    let earlier = self.ledger().earlier(to)?;
+                    (earlier.resources, earlier.revoked)
+                }
+                Back::Undo(id) => {
+                    // Unlike `expected_revision`, this lets others change other resources all the time.
+                    let expected = *options.unchanged_since.get_or_insert(read);
+                    if expected > read {
+                        return Err(Rejection::Revision {
+                            current: read,
+                            expected,
+                        });
+                    }
+                    self.before_only(&current, id)?
+                }
             };
+            let kept = without_sensitive(&mut restored, &revoked, &current);
             let change = ChangeSet {
-                ops: self.restoring_ops(&current, to)?,
+                ops: self.restoring_ops(&current, restored, &mut options),
                 author: author.to_owned(),
                 message: message.to_owned(),
             };
+            let is_outdated = || self.committed().revision() != read;
             match self.apply(change, &options) {
                 Err(Rejection::Revision { .. }) if tries < TRIES => tries += 1,
+                Err(Rejection::Changed { .. } | Rejection::NotFound(_))
+                    if tries < TRIES && is_outdated() =>
+                {
+                    tries += 1;
+                }
+                Ok(mut applied) if matches!(back, Back::Undo(_)) => {
+                    // Otherwise the undo of a new secret or a removed key would look like a success.
+                    applied.warnings.extend(kept);
+                    return Ok(applied);
+                }
                 done => return done,
             }
         }
     }
 
-    /// The operations that restore the resources of revision `to`.
-    fn restoring_ops(&self, current: &State, to: u64) -> Result<Vec<Op>, Rejection> {
-        if self.ledger().revision(to)?.is_none() {
-            return Err(Rejection::NoRevision(to));
+    /// The resources of revision `id` as they were before it, and the credentials that were removed since.
+    ///
+    /// # Errors
+    /// One of them has changed again. One that is back at what the revision made of it does not count, so that
+    /// revisions can be undone one by one from the newest.
+    fn before_only(
+        &self,
+        current: &State,
+        id: u64,
+    ) -> Result<(Restored, BTreeSet<String>), Rejection> {
+        let aftermath = self.ledger().aftermath(id)?;
+        let aftermath = aftermath.ok_or(Rejection::NoRevision(id))?;
+        let mut restored = Restored::new();
+        for changed in aftermath.changes {
+            let (key, (held_before, held_after)) = (changed.change.key, changed.holders);
+            let now = current.get(&key);
+            let has_same_owner = now.is_none_or(|now| now.owner() == held_after.name());
+            let is_same = has_same_owner && now.map(|now| &now.spec) == changed.after.as_ref();
+            match aftermath.later.get(&key) {
+                // Only the owner of a secret would be restored, and a newer one stays.
+                Some(_) if key.kind == Kind::Secret && !has_same_owner => continue,
+                Some(&revision) if key.kind != Kind::Secret && !is_same => {
+                    return Err(Rejection::Changed {
+                        key,
+                        revision,
+                        since: id,
+                    });
+                }
+                _ => {}
+            }
+            // A new gateway has this namespace before its first revision.
+            let is_initial = id == 1 && key == Key::namespace("default");
+            let initial = || is_initial.then(|| Stored::placeholder("default").spec);
+            let before = changed.before.or_else(initial);
+            restored.insert(key, before.map(|spec| (spec, held_before)));
         }
-        let earlier = self.ledger().earlier(to)?;
-        let digest = |text: &str| current.digest(text);
+        Ok((restored, aftermath.revoked))
+    }
+
+    /// The operations that restore resources. Adds their owners to the options.
+    fn restoring_ops(&self, current: &State, restored: Restored, options: &mut Options) -> Vec<Op> {
         let mut puts = Vec::new();
         let mut deletes = Vec::new();
-        for (key, mut then) in earlier.resources {
-            if key.kind == Kind::Secret {
-                continue;
-            }
-            if let Some(Spec::Consumer(consumer)) = &mut then {
-                consumer.without_revoked(&earlier.revoked, &digest);
-            }
+        for (key, then) in restored {
             match (then, current.get(&key)) {
-                (Some(then), now) if now.is_none_or(|now| now.spec != then) => {
-                    puts.push(Op::Restore(Box::new(then)));
+                (Some((then, holder)), now) => {
+                    let owner_differs = self.restore_owner(options, current, &key, holder);
+                    if owner_differs || now.is_none_or(|now| now.spec != then) {
+                        puts.push(Op::Restore(Box::new(then)));
+                    }
                 }
                 (None, Some(_)) => deletes.push(Op::Delete(key)),
-                _ => {}
+                (None, None) => {}
             }
         }
         // Resources are deleted before the ones that they refer to. The order of the kinds ensures this, with
         // namespaces first.
         puts.extend(deletes.into_iter().rev());
-        Ok(puts)
+        puts
     }
+}
+
+/// Takes out what never comes back: earlier secrets and removed credentials. Returns a warning for each resource.
+fn without_sensitive(
+    restored: &mut Restored,
+    revoked: &BTreeSet<String>,
+    current: &State,
+) -> Vec<Warning> {
+    let mut kept = Vec::new();
+    restored.retain(|key, then| {
+        let mut warn = |detail: &str| {
+            let (key, detail) = (key.clone(), detail.to_owned());
+            kept.push(Warning { key, detail });
+        };
+        if let Some((Spec::Consumer(consumer), _)) = then {
+            let whole = consumer.clone();
+            consumer.without_revoked(revoked, &|text| current.digest(text));
+            if *consumer != whole {
+                warn("removed credentials are not restored, because they may have leaked: add new ones");
+            }
+        }
+        if key.kind != Kind::Secret {
+            return true;
+        }
+        warn("an undo does not change secrets: write or delete this one yourself");
+        match (then, current.get(key)) {
+            // Only its owner is restored.
+            (Some((spec, _)), Some(now)) => {
+                spec.clone_from(&now.spec);
+                true
+            }
+            _ => false,
+        }
+    });
+    kept
 }

@@ -1,12 +1,11 @@
 //! `dgate logs`: prints the latest log lines that the gateway keeps, or follows the log.
 
-use std::io::{BufRead, BufReader};
+use std::io::BufReader;
 
-use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Map, Value};
-use tokio::runtime::Builder;
 
 use super::Client;
+use super::events::{Event, Events, end_with_reader};
 use super::failure::Failure;
 use super::http::Api;
 use super::output::{Form, Paint, harmless, note, print, record};
@@ -101,19 +100,32 @@ impl Logs {
         let mut events = Events(BufReader::new(stream));
         loop {
             match events.next() {
-                Ok(Some((event, data))) if event == "lost" => {
+                Ok(Some(Event { data: None, .. })) => {}
+                Ok(Some(Event {
+                    name,
+                    data: Some(data),
+                    ..
+                })) if name == "lost" => {
                     let lost: Value = serde_json::from_str(&data).unwrap_or_default();
                     note(&format!(
                         "logs: skipped {} lines that arrived too fast",
                         lost["lost"]
                     ));
                 }
-                Ok(Some((_, data))) => {
+                Ok(Some(Event {
+                    data: Some(data), ..
+                })) => {
                     let line: Value = serde_json::from_str(&data).unwrap_or(Value::String(data));
                     print(&self.line(&line))?;
                 }
                 Ok(None) => {
-                    note("logs: the gateway has stopped");
+                    // A stream also ends when its credentials are no longer valid.
+                    if let Ok(answer) = api.call(&LOGS.with(&query), None)
+                        && matches!(answer.status.as_u16(), 401 | 403)
+                    {
+                        answer.or_fail("logs", "")?;
+                    }
+                    note("logs: the gateway has stopped, or has changed your rights");
                     return Ok(());
                 }
                 Err(error) => {
@@ -134,33 +146,6 @@ impl Logs {
             form => record(line, form),
         }
     }
-}
-
-/// Ends the process successfully on Ctrl-C, or when the reader of stdout has gone. Without this, it would only notice
-/// at the next line, which may take long.
-fn end_with_reader() {
-    std::thread::spawn(|| {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        if let Ok(runtime) = runtime
-            && runtime.block_on(tokio::signal::ctrl_c()).is_ok()
-        {
-            end();
-        }
-    });
-    std::thread::spawn(|| {
-        let stdout = std::io::stdout();
-        // Without requested events, `poll` returns when the other end is closed. For a file, it never returns.
-        let mut gone = [PollFd::new(&stdout, PollFlags::empty())];
-        if poll(&mut gone, None).is_ok() {
-            end();
-        }
-    });
-}
-
-/// Takes the lock of stdout, so that no line is cut.
-fn end() {
-    let _stdout = std::io::stdout().lock();
-    std::process::exit(0);
 }
 
 /// `2026-01-31T12:00:00.123Z info access GET api.test/x 200 4.5 ms route=r …`
@@ -211,59 +196,10 @@ fn readable(line: &Value, paint: Paint) -> String {
     words.join(" ") + "\n"
 }
 
-/// Reads server-sent events, as far as the Admin API uses them.
-struct Events<R>(R);
-
-impl<R: BufRead> Events<R> {
-    /// Returns the name and the data of the next event. `None` at the end.
-    fn next(&mut self) -> std::io::Result<Option<(String, String)>> {
-        let (mut event, mut data) = (String::new(), Vec::new());
-        loop {
-            let mut line = Vec::new();
-            if self.0.read_until(b'\n', &mut line)? == 0 {
-                return Ok(None);
-            }
-            let line = String::from_utf8_lossy(&line);
-            let line = line.trim_end_matches(['\n', '\r']);
-            if line.is_empty() {
-                if !data.is_empty() {
-                    return Ok(Some((event, data.join("\n"))));
-                }
-                event.clear();
-                continue;
-            }
-            let (name, value) = line.split_once(':').unwrap_or((line, ""));
-            let value = value.strip_prefix(' ').unwrap_or(value);
-            match name {
-                "event" => value.clone_into(&mut event),
-                "data" => data.push(value.to_owned()),
-                // A line without a field name is a comment, which keeps the connection alive.
-                _ => {}
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn reads_events_with_their_names() {
-        let text =
-            ": hello\n\ndata: {\"a\":1}\n\nevent: lost\r\ndata: x\r\ndata:y\r\n\r\n:\n\ndata: cut";
-        let mut events = Events(text.as_bytes());
-        assert_eq!(
-            events.next().unwrap(),
-            Some((String::new(), "{\"a\":1}".to_owned()))
-        );
-        assert_eq!(
-            events.next().unwrap(),
-            Some(("lost".to_owned(), "x\ny".to_owned()))
-        );
-        assert_eq!(events.next().unwrap(), None);
-    }
 
     #[test]
     fn formats_lines_with_the_main_fields_first() {

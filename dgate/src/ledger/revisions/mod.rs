@@ -1,8 +1,11 @@
 //! The history: each change with its author, its reason, and the resource before and after.
 
+mod read;
+
+use super::dry_run::show_owners;
 use super::record::Record;
 use super::sources::Sources;
-use super::{Change, Declarations, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout, to_bytes};
+use super::{Change, Declarations, Holder, Ledger, LedgerError, Unreadable, layout, to_bytes};
 use crate::resource::{Key, Kind, Spec, State, rfc3339};
 use crate::store::Batch;
 use serde::{Deserialize, Serialize};
@@ -47,6 +50,8 @@ pub struct Changed {
     pub before: Option<Spec>,
     /// The resource in this revision.
     pub after: Option<Spec>,
+    /// Who had the resource before and after.
+    pub(crate) holders: (Holder, Holder),
 }
 
 /// A stored change.
@@ -62,17 +67,13 @@ pub(super) struct ChangeRecord {
 }
 
 impl ChangeRecord {
+    fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
+        serde_json::from_slice(bytes).map_err(|e| Unreadable::new("change of a revision", e))
+    }
+
     pub(super) fn records_mut(&mut self) -> impl Iterator<Item = &mut Record> {
         self.before.iter_mut().chain(&mut self.after)
     }
-}
-
-/// The differences between the current state and an earlier revision.
-pub(crate) struct Earlier {
-    /// The earlier form of all resources that have changed since then. `None` if a resource did not exist.
-    pub(crate) resources: BTreeMap<Key, Option<Spec>>,
-    /// Names of the credentials that were removed permanently since then.
-    pub(crate) revoked: BTreeSet<String>,
 }
 
 impl Revision {
@@ -91,6 +92,11 @@ impl Revision {
             let mut json = changed.change.to_json();
             json["before"] = spec(&changed.before).into();
             json["after"] = spec(&changed.after).into();
+            show_owners(
+                &mut json,
+                changed.holders.0.name(),
+                changed.holders.1.name(),
+            );
             json
         };
         whole["changes"] = changes.iter().map(shown).collect();
@@ -107,98 +113,18 @@ pub(super) struct NewRevision<'a> {
 }
 
 impl Ledger {
-    /// Lists up to `limit` revisions before `before`, newest first. The flag tells whether there are more.
-    ///
-    /// # Errors
-    /// The store cannot be read.
-    pub fn revisions(
-        &self,
-        before: Option<u64>,
-        limit: usize,
-    ) -> Result<(Vec<Revision>, bool), LedgerError> {
-        let end = before.map_or_else(layout::revisions_end, layout::revision);
-        // Revisions that are not durable yet are hidden.
-        let durable = self.published().revision();
-        let (mut found, mut held, mut more) = (Vec::new(), 0, false);
-        let mut failed = None;
-        self.store
-            .scan_back(&layout::revision(0), Some(&end), &mut |_, bytes| {
-                match serde_json::from_slice::<Revision>(bytes) {
-                    Ok(revision) if revision.id > durable => true,
-                    Ok(_) if found.len() == limit || held > PAGE_BYTES => {
-                        more = true;
-                        false
-                    }
-                    Ok(revision) => {
-                        held += bytes.len();
-                        found.push(revision);
-                        true
-                    }
-                    Err(error) => {
-                        failed = Some(Unreadable::new("revision", error));
-                        false
-                    }
-                }
-            })?;
-        failed.map_or(Ok((found, more)), |e| Err(e.into()))
-    }
-
-    /// Reads a revision, if it is stored.
-    ///
-    /// # Errors
-    /// The store cannot be read.
-    pub fn revision(&self, id: u64) -> Result<Option<Revision>, LedgerError> {
-        let (after, _) = self.revisions(id.checked_add(1), 1)?;
-        Ok(after.into_iter().find(|revision| revision.id == id))
-    }
-
-    /// The changes of the revisions from `first` to `last` (inclusive), newest revision first. Within a revision they
-    /// have the order of the changeset.
-    ///
-    /// # Errors
-    /// The store cannot be read.
-    pub fn changes(&self, first: u64, last: u64) -> Result<Vec<Changed>, LedgerError> {
-        let end = last
-            .checked_add(1)
-            .map_or_else(layout::changes_end, |next| layout::change(next, 0));
-        // A commit could remove the source of a module between the two reads.
-        let _no_commit = self.inner.lock();
-        let mut found: Vec<(u64, ChangeRecord)> = Vec::new();
-        self.visit_changes(&layout::change(first, 0), &end, &mut |id, record| {
-            found.push((id, record));
+    /// The last revision after `since` that has changed each resource, also if it is not durable yet. Takes no lock.
+    pub(crate) fn last_changes(&self, since: u64) -> Result<BTreeMap<Key, u64>, LedgerError> {
+        let mut last = BTreeMap::new();
+        let from = layout::revision(since.saturating_add(1));
+        let end = layout::revisions_end();
+        super::scan(&*self.store, &from, &end, &mut |_, bytes| {
+            let unreadable = |error| Unreadable::new("revision", error);
+            let Revision { id, changes, .. } = serde_json::from_slice(bytes).map_err(unreadable)?;
+            last.extend(changes.into_iter().map(|change| (change.key, id)));
+            Ok(true)
         })?;
-        // The sort is stable, so the order within a revision is kept.
-        found.sort_by_key(|(id, _)| std::cmp::Reverse(*id));
-        let changed = |(_, record): (u64, ChangeRecord)| {
-            let key = record.change.key.clone();
-            let spec = |record: Option<Record>| record.map(|r| self.spec(&key, r)).transpose();
-            Ok(Changed {
-                before: spec(record.before)?,
-                after: spec(record.after)?,
-                change: record.change,
-            })
-        };
-        found.into_iter().map(changed).collect()
-    }
-
-    /// The earlier form of all resources that have changed since revision `id`.
-    pub(crate) fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
-        let _no_commit = self.inner.lock();
-        let (mut then, mut revoked) = (BTreeMap::new(), BTreeSet::new());
-        let from = layout::change(id.saturating_add(1), 0);
-        self.visit_changes(&from, &layout::changes_end(), &mut |_, record| {
-            revoked.extend(record.revoked);
-            // The first change after revision `id` contains the resource as it was then.
-            then.entry(record.change.key).or_insert(record.before);
-        })?;
-        let specs = then.into_iter().map(|(key, record)| {
-            let spec = record.map(|record| self.spec(&key, record)).transpose()?;
-            Ok((key, spec))
-        });
-        Ok(Earlier {
-            resources: specs.collect::<Result<_, LedgerError>>()?,
-            revoked,
-        })
+        Ok(last)
     }
 
     /// What configuration files have declared for these resources.
@@ -236,9 +162,7 @@ impl Ledger {
         visit: &mut dyn FnMut(u64, ChangeRecord),
     ) -> Result<(), LedgerError> {
         super::scan(&*self.store, from, end, &mut |key, bytes| {
-            let unreadable = |error| Unreadable::new("change of a revision", error);
-            let record = serde_json::from_slice(bytes).map_err(unreadable)?;
-            visit(number(key), record);
+            visit(number(key), ChangeRecord::read(bytes)?);
             Ok(true)
         })
     }

@@ -1,0 +1,144 @@
+//! The stream of revisions: an event for each, with its number as the id.
+//!
+//! A follower has only a position, and reads from the store when its connection can take more. A slow one therefore
+//! delays no commit and holds little memory. It gets `lost` only if the history has deleted what it has not read.
+
+use super::view::{View, invalid};
+use crate::admin::blocking::{caught_up, off_the_runtime};
+use crate::admin::call::{Answer, Call};
+use crate::admin::messages::{MAX_LIMIT, RevisionsQuery};
+use crate::admin::problem::Refusal;
+use crate::admin::stream::{self, KEEP_ALIVE};
+use crate::control::{Control, Ledger, LedgerError};
+use axum::response::sse::Event;
+use futures_util::stream::{StreamExt, iter, unfold};
+use http::HeaderMap;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{Instant, timeout_at};
+
+/// A follower reads about this many bytes at a time.
+const BATCH_BYTES: usize = 256 << 10;
+
+pub(super) async fn follow(call: Call<RevisionsQuery>, view: View) -> Answer {
+    if call.query.cursor.is_some() {
+        return Err(invalid("a stream has no `cursor`: send Last-Event-ID"));
+    }
+    let last = last_event_id(&call.head.headers)?;
+    let place = call.shared.followers.join()?;
+    let (control, view) = (call.control(), Arc::new(view));
+    // The id may come from a node that is ahead of this one.
+    let is_ahead = last.is_some_and(|id| id > control.state().revision());
+    caught_up(&call.shared, is_ahead).await?;
+    let position = match last {
+        Some(id) => id,
+        None => start(control.clone(), view.clone(), call.query.limit).await?,
+    };
+    let follower = Follower {
+        commits: control.revisions(),
+        control,
+        view,
+        position,
+        _place: place,
+    };
+    let batches = unfold(follower, |mut follower| async move {
+        Some((iter(follower.next().await?), follower))
+    });
+    Ok(stream::respond(
+        &call.shared,
+        call.head.headers,
+        batches.flatten(),
+    ))
+}
+
+fn last_event_id(headers: &HeaderMap) -> Answer<Option<u64>> {
+    // An empty id means that the client has none.
+    let Some(value) = headers.get("last-event-id").filter(|v| !v.is_empty()) else {
+        return Ok(None);
+    };
+    let id = value.to_str().ok().and_then(|text| text.parse().ok());
+    let invalid = || Refusal::malformed("Last-Event-ID must be the number of a revision");
+    id.map(Some).ok_or_else(invalid)
+}
+
+/// The position before the last `earlier` revisions of the view.
+async fn start(control: Arc<Control>, view: Arc<View>, earlier: Option<usize>) -> Answer<u64> {
+    let now = control.state().revision();
+    let Some(limit @ 1..) = earlier else {
+        return Ok(now);
+    };
+    let read = move || {
+        let ledger = control.ledger();
+        ledger.revisions_where(Some(now + 1), limit.min(MAX_LIMIT), &|r| view.has(r))
+    };
+    let (found, _) = off_the_runtime(read).await?;
+    Ok(found.last().map_or(now, |oldest| oldest.id - 1))
+}
+
+struct Follower {
+    control: Arc<Control>,
+    view: Arc<View>,
+    commits: watch::Receiver<u64>,
+    /// The last revision that was sent or left out.
+    position: u64,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Follower {
+    /// Waits for the next events. `None` if the store cannot be read.
+    async fn next(&mut self) -> Option<Vec<Event>> {
+        let (sent, quiet_until) = (self.position, Instant::now() + KEEP_ALIVE);
+        loop {
+            self.commits.mark_unchanged();
+            if self.position != self.control.state().revision() {
+                let (control, view, after) =
+                    (self.control.clone(), self.view.clone(), self.position);
+                let read = off_the_runtime(move || read(control.ledger(), &view, after)).await;
+                let failed = |error: &Refusal| tracing::warn!(?error, "a stream of revisions ends");
+                let (events, position) = read.inspect_err(failed).ok()?;
+                self.position = position;
+                if !events.is_empty() {
+                    return Some(events);
+                }
+            } else if self.position == sent {
+                self.commits.changed().await.ok()?;
+            } else if timeout_at(quiet_until, self.commits.changed())
+                .await
+                .is_err()
+            {
+                // An id without data is no event. It keeps the client from resuming at a revision that the history
+                // deletes while only others change.
+                return Some(vec![Event::default().id(self.position.to_string())]);
+            }
+        }
+    }
+}
+
+/// The events for some of the revisions after `after`, and the position after them.
+fn read(ledger: &Ledger, view: &View, after: u64) -> Result<(Vec<Event>, u64), LedgerError> {
+    let newest = ledger.published().revision();
+    let is_unknown = after > newest;
+    let mut position = if is_unknown { 0 } else { after };
+    let found = ledger.revisions_after(position, BATCH_BYTES)?;
+    let missing = found.first().map_or(newest, |first| first.id - 1) - position;
+    position += missing;
+    let mut events = Vec::new();
+    if is_unknown || missing > 0 {
+        // Nobody knows what a gateway had before it lost its state.
+        let lost = stream::lost((!is_unknown).then_some(missing));
+        events.push(lost.id(position.to_string()));
+    }
+    let mut bytes = 0;
+    for revision in found {
+        position = revision.id;
+        if view.has(&revision) {
+            let data = view.listed(ledger, revision)?.to_string();
+            bytes += data.len();
+            events.push(Event::default().id(position.to_string()).data(data));
+        }
+        if bytes > BATCH_BYTES {
+            break;
+        }
+    }
+    Ok((events, position))
+}

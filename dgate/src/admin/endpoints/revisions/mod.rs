@@ -1,0 +1,72 @@
+//! The endpoints for revisions: the history, newest first, its stream, the rollback and the undo.
+
+mod follow;
+mod rollback;
+mod view;
+
+pub(super) use rollback::rollback;
+
+use crate::admin::auth::caller;
+use crate::admin::blocking::off_the_runtime;
+use crate::admin::call::{Answer, Call, raw_page};
+use crate::admin::messages::{RevisionsQuery, page_size};
+use crate::admin::problem::Refusal;
+use crate::admin::stream;
+use crate::control::{LedgerError, PAGE_BYTES};
+use axum::Json;
+use axum::response::IntoResponse;
+use http::StatusCode;
+use view::View;
+
+pub(super) async fn list(call: Call<RevisionsQuery>) -> Answer {
+    let view = View::filtered(caller(), &call.query)?;
+    if stream::asked(&call.head.headers) {
+        return follow::follow(call, view).await;
+    }
+    let (control, query) = (call.control(), call.query);
+    off_the_runtime(move || {
+        // A client that follows the history from `revision` must not get a revision of the page again.
+        let (ledger, revision) = (control.ledger(), control.state().revision());
+        let before = query.cursor.unwrap_or(u64::MAX).min(revision + 1);
+        let (found, mut more) =
+            ledger.revisions_where(Some(before), page_size(query.limit), &|r| view.has(r))?;
+        let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
+        for revision in found {
+            if bytes > PAGE_BYTES {
+                more = true;
+                break;
+            }
+            last = Some(revision.id);
+            let item = view.listed(ledger, revision)?.to_string();
+            bytes += item.len();
+            items.push(item);
+        }
+        // A string, like the cursors of other lists.
+        let next = last.filter(|_| more).map(|id| id.to_string());
+        Ok::<_, LedgerError>(raw_page(&items, next, revision))
+    })
+    .await
+}
+
+pub(super) async fn get(call: Call) -> Answer {
+    let (control, text) = (call.control(), call.parameter("id"));
+    let view = View::whole(caller());
+    let absent = || {
+        Refusal::not_found(format!(
+            "revision `{text}` does not exist or is no longer stored"
+        ))
+    };
+    let id = text.parse().map_err(|_| absent())?;
+    let read = move || -> Answer<_> {
+        let ledger = control.ledger();
+        match ledger.revision(id)? {
+            Some(revision) if view.has(&revision) => Ok(Some(view.detailed(ledger, revision)?)),
+            Some(_) => {
+                let detail = format!("revision {id} changes nothing in your namespaces");
+                Err(Refusal::new(StatusCode::FORBIDDEN, "forbidden", detail))
+            }
+            None => Ok(None),
+        }
+    };
+    Ok(Json(off_the_runtime(read).await?.ok_or_else(absent)?).into_response())
+}

@@ -1,0 +1,127 @@
+//! What a request gets of the history: the changes that its caller may see and that its filters select. The list, a
+//! single revision and the stream all use it.
+
+use crate::admin::auth::Caller;
+use crate::admin::call::Answer;
+use crate::admin::messages::RevisionsQuery;
+use crate::admin::problem::Refusal;
+use crate::control::{Ledger, LedgerError, Revision};
+use crate::resource::{Key, Kind};
+use serde_json::Value as Json;
+
+pub(super) struct View {
+    caller: Caller,
+    namespace: Option<String>,
+    kind: Option<Kind>,
+    key: Option<Key>,
+}
+
+impl View {
+    /// Everything that the caller may see.
+    pub(super) fn whole(caller: Caller) -> Self {
+        Self {
+            caller,
+            namespace: None,
+            kind: None,
+            key: None,
+        }
+    }
+
+    /// # Errors
+    /// A filter is invalid, or names a resource that the caller may not see.
+    pub(super) fn filtered(caller: Caller, query: &RevisionsQuery) -> Answer<Self> {
+        let kind = query.kind.as_deref().map(kind).transpose()?;
+        let key = query.key.as_deref().map(|text| key(kind, text));
+        let key = key.transpose()?;
+        if let Some(key) = &key {
+            caller.require_sight(key)?;
+        }
+        Ok(Self {
+            caller,
+            namespace: query.namespace.clone(),
+            kind,
+            key,
+        })
+    }
+
+    /// Whether the view has a change of this revision.
+    pub(super) fn has(&self, revision: &Revision) -> bool {
+        revision.changes.iter().any(|c| self.selects(&c.key))
+    }
+
+    fn selects(&self, key: &Key) -> bool {
+        self.caller.sees(key)
+            && (self.namespace.as_ref()).is_none_or(|wanted| *wanted == key.namespace)
+            && self.kind.is_none_or(|wanted| wanted == key.kind)
+            && self.key.as_ref().is_none_or(|wanted| wanted == key)
+    }
+
+    /// A revision as in lists and streams. The history of one resource also has its fields.
+    pub(super) fn listed(&self, ledger: &Ledger, revision: Revision) -> Result<Json, LedgerError> {
+        match self.key {
+            Some(_) => self.detailed(ledger, revision),
+            None => Ok(self.shown(revision, Revision::to_json)),
+        }
+    }
+
+    /// A revision with each resource before and after.
+    pub(super) fn detailed(
+        &self,
+        ledger: &Ledger,
+        revision: Revision,
+    ) -> Result<Json, LedgerError> {
+        let changes = ledger.changes_where(&revision, &|key| self.selects(key))?;
+        Ok(self.shown(revision, |revision| revision.with_changes(&changes)))
+    }
+
+    fn shown(&self, mut revision: Revision, to_json: impl FnOnce(&Revision) -> Json) -> Json {
+        revision.changes.retain(|c| self.caller.sees(&c.key));
+        if revision.changes.len() < revision.change_count {
+            // The message is also about the changes of others.
+            revision.message.clear();
+            revision.change_count = revision.changes.len();
+        }
+        revision.changes.retain(|c| self.selects(&c.key));
+        let mut json = to_json(&revision);
+        // The hash would confirm guesses about the resources of others.
+        if let Some(fields) = json.as_object_mut().filter(|_| !self.caller.sees_all()) {
+            fields.remove("state_hash");
+        }
+        json
+    }
+}
+
+fn kind(text: &str) -> Answer<Kind> {
+    let with_history = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Document);
+    let known: Vec<_> = with_history.map(Kind::singular).collect();
+    let known = known.join(", ");
+    match Kind::parse(text) {
+        Some(Kind::Document) => Err(invalid(format!(
+            "kind: documents have no revisions: use one of {known}"
+        ))),
+        Some(kind) => Ok(kind),
+        None => Err(invalid(format!(
+            "kind: unknown kind `{text}`: use one of {known}"
+        ))),
+    }
+}
+
+fn key(kind: Option<Kind>, text: &str) -> Answer<Key> {
+    let names: Vec<_> = text.split('/').collect();
+    let is_complete = !names.contains(&"");
+    match (kind, names.as_slice()) {
+        (None, _) => Err(invalid(
+            "`key` needs `kind`, as in kind=route&key=shop/orders",
+        )),
+        (Some(Kind::Namespace), [name]) if is_complete => Ok(Key::namespace(name)),
+        (Some(Kind::Namespace), _) => Err(invalid("key: the key of a namespace is its name")),
+        (Some(kind), [namespace, name]) if is_complete => Ok(Key::new(kind, *namespace, *name)),
+        (Some(kind), _) => Err(invalid(format!(
+            "key: the key of a {kind} is NAMESPACE/NAME"
+        ))),
+    }
+}
+
+pub(super) fn invalid(what: impl std::fmt::Display) -> Refusal {
+    Refusal::malformed(format!("the query: {what}"))
+}

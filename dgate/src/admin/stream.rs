@@ -1,0 +1,114 @@
+//! Responses that stay open and send server-sent events: the log and the revisions.
+//!
+//! Such a response outlives the check of its request. It therefore ends when the Admin API closes, and when the
+//! credential of the request no longer gives the same rights. A client that connects again is checked as usual.
+
+use super::Shared;
+use super::access::Policy;
+use super::auth::{Caller, caller};
+use super::problem::Refusal;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use futures_util::stream::{self, Stream, StreamExt};
+use http::{HeaderMap, header};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+/// The longest pause of a stream. Proxies close connections that are idle for longer than about a minute.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// How long a check of the credential is valid, unless the configuration changes. Tokens expire without an event.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// Maximum number of clients that follow the revisions, because each reads all of them.
+const FOLLOWERS: usize = 64;
+
+/// The places for those that follow the revisions. The log counts its own readers.
+#[derive(Clone)]
+pub(super) struct Followers(Arc<Semaphore>);
+
+impl Default for Followers {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(FOLLOWERS)))
+    }
+}
+
+impl Followers {
+    /// Takes a place until the result is dropped.
+    pub(super) fn join(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+        self.0.clone().try_acquire_owned().map_err(|_| {
+            let detail =
+                format!("{FOLLOWERS} clients follow the revisions already: try again later");
+            Refusal::unavailable("too_many_readers", detail)
+        })
+    }
+}
+
+/// Whether a request asks for a stream.
+pub(super) fn asked(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(header::ACCEPT).iter();
+    (lines.filter_map(|line| line.to_str().ok())).any(|line| line.contains("text/event-stream"))
+}
+
+/// The event that stands for others that cannot be sent. `count` is `None` if their number is unknown.
+pub(super) fn lost(count: Option<u64>) -> Event {
+    let data = serde_json::json!({"lost": count});
+    Event::default().event("lost").data(data.to_string())
+}
+
+/// Sends events to the caller of the present request, which has these headers.
+pub(super) fn respond(
+    shared: &Shared,
+    headers: HeaderMap,
+    events: impl Stream<Item = Event> + Send + 'static,
+) -> Response {
+    let permit = Permit {
+        shared: shared.clone(),
+        headers,
+        caller: caller(),
+        policy: shared.policy.load_full(),
+        until: Instant::now(),
+    };
+    let start = (Box::pin(events), permit);
+    let permitted = stream::unfold(start, |(mut events, mut permit)| async move {
+        loop {
+            let next = timeout_at(permit.until, events.next()).await;
+            if !permit.holds().await {
+                return None;
+            }
+            if let Ok(event) = next {
+                return Some((Ok::<_, Infallible>(event?), (events, permit)));
+            }
+        }
+    });
+    let mut closed = shared.closed.clone();
+    let events = permitted.take_until(async move { while closed.changed().await.is_ok() {} });
+    let events = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
+    // Without this header, nginx holds events back until its buffer is full.
+    ([("x-accel-buffering", "no")], events).into_response()
+}
+
+/// The right of a caller to go on reading.
+struct Permit {
+    shared: Shared,
+    headers: HeaderMap,
+    caller: Caller,
+    /// The configuration of the last check.
+    policy: Arc<Policy>,
+    until: Instant,
+}
+
+impl Permit {
+    async fn holds(&mut self) -> bool {
+        let policy = self.shared.policy.load_full();
+        if Arc::ptr_eq(&policy, &self.policy) && Instant::now() < self.until {
+            return true;
+        }
+        let checked = policy.auth.check(&self.headers).await;
+        (self.policy, self.until) = (policy, Instant::now() + RECHECK);
+        checked.is_ok_and(|caller| caller == self.caller)
+    }
+}

@@ -1,0 +1,98 @@
+//! What commands that follow a stream have in common: they read server-sent events, and end with their reader.
+
+use std::io::{self, BufRead};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use tokio::runtime::Builder;
+
+/// An event. One without data only tells the id from which to resume.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Event {
+    /// Empty for the usual events of a stream.
+    pub(super) name: String,
+    pub(super) id: Option<String>,
+    pub(super) data: Option<String>,
+}
+
+/// Reads server-sent events, as far as the Admin API uses them.
+pub(super) struct Events<R>(pub(super) R);
+
+impl<R: BufRead> Events<R> {
+    /// Returns the next complete event. `None` at the end.
+    pub(super) fn next(&mut self) -> io::Result<Option<Event>> {
+        let mut event = Event::default();
+        loop {
+            let mut line = Vec::new();
+            if self.0.read_until(b'\n', &mut line)? == 0 {
+                return Ok(None);
+            }
+            let line = String::from_utf8_lossy(&line);
+            let line = line.trim_end_matches(['\n', '\r']);
+            if line.is_empty() {
+                if event.data.is_some() || event.id.is_some() {
+                    return Ok(Some(event));
+                }
+                event.name.clear();
+                continue;
+            }
+            let (name, value) = line.split_once(':').unwrap_or((line, ""));
+            let value = value.strip_prefix(' ').unwrap_or(value);
+            match (name, &mut event.data) {
+                ("event", _) => value.clone_into(&mut event.name),
+                ("id", _) => event.id = Some(value.to_owned()),
+                ("data", Some(data)) => data.extend(["\n", value]),
+                ("data", None) => event.data = Some(value.to_owned()),
+                // A line without a field name is a comment, which keeps the connection alive.
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Ends the process successfully on Ctrl-C, or when the reader of stdout has gone. Without this, it would only notice
+/// at the next line, which may take long.
+pub(super) fn end_with_reader() {
+    std::thread::spawn(|| {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        if let Ok(runtime) = runtime
+            && runtime.block_on(tokio::signal::ctrl_c()).is_ok()
+        {
+            end();
+        }
+    });
+    std::thread::spawn(|| {
+        let stdout = std::io::stdout();
+        // Without requested events, `poll` returns when the other end is closed. For a file, it never returns.
+        let mut gone = [PollFd::new(&stdout, PollFlags::empty())];
+        if poll(&mut gone, None).is_ok() {
+            end();
+        }
+    });
+}
+
+/// Takes the lock of stdout, so that no line is cut.
+fn end() {
+    let _stdout = std::io::stdout().lock();
+    std::process::exit(0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_events_with_their_names_and_ids() {
+        let text = ": hello\n\nid: 7\ndata: {}\n\nevent: lost\r\ndata: x\r\ndata:y\r\n\r\n:\n\nid: 9\n\nid: 10\ndata: cut";
+        let mut events = Events(text.as_bytes());
+        for (name, id, data) in [
+            ("", Some("7"), Some("{}")),
+            ("lost", None, Some("x\ny")),
+            ("", Some("9"), None),
+        ] {
+            let event = events.next().unwrap().unwrap();
+            let read = (&*event.name, event.id.as_deref(), event.data.as_deref());
+            assert_eq!(read, (name, id, data));
+        }
+        assert_eq!(events.next().unwrap(), None);
+    }
+}

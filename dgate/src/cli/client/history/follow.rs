@@ -1,0 +1,183 @@
+//! `dgate revisions --follow`: prints each revision once, across lost connections and restarts of the gateway.
+
+use std::io::{self, BufReader};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::admin::endpoints::LIST_REVISIONS;
+use crate::admin::messages::RevisionsQuery;
+use crate::cli::client::events::{Event, Events, end_with_reader};
+use crate::cli::client::failure::Failure;
+use crate::cli::client::http::{Answer, Api};
+use crate::cli::client::line::RequestLine;
+use crate::cli::client::output::note;
+use crate::cli::client::resources::pages;
+use crate::cli::client::table::items;
+use crate::config::Diagnostic;
+
+/// How long one connection is used. A connection that a firewall has dropped looks like a quiet one.
+const CONNECTION: Duration = Duration::from_secs(60);
+
+/// The first and the longest pause before a new connection.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+
+const WHAT: &str = "revisions";
+const HINT: &str = "`dgate healthcheck` checks the gateway";
+
+type Show<'a> = &'a dyn Fn(&Value) -> io::Result<()>;
+
+/// Shows the last `earlier` revisions of a list, oldest first, and then the new ones. Returns only with a failure.
+pub(super) fn run(
+    api: &Api,
+    line: &RequestLine,
+    earlier: usize,
+    show: Show<'_>,
+) -> Result<(), Failure> {
+    // A wrong address fails here. Only a gateway that has responded once is waited for.
+    let page = api.call(&newest(None), None)?.or_fail(WHAT, HINT)?;
+    let mut follower = Follower {
+        position: page["revision"].as_u64().unwrap_or(0),
+        known: items(&page["items"]).first().and_then(identity),
+        is_away: false,
+    };
+    for revision in pages(api, line, Some(earlier), WHAT)?.iter().rev() {
+        if revision["id"].as_u64() <= Some(follower.position) {
+            show(revision)?;
+        }
+    }
+    end_with_reader();
+    let mut pause = PAUSES.0;
+    loop {
+        match follower.connect(api, line, show) {
+            Ok(()) => pause = PAUSES.0,
+            Err(Interrupted::Away) => {
+                if !std::mem::replace(&mut follower.is_away, true) {
+                    let base = api.base();
+                    note(&format!(
+                        "{WHAT}: no stream from {base}, trying again until Ctrl-C"
+                    ));
+                }
+                pause = (2 * pause).min(PAUSES.1);
+            }
+            Err(Interrupted::Failed(failure)) => return Err(*failure),
+        }
+        std::thread::sleep(pause);
+    }
+}
+
+enum Interrupted {
+    /// The gateway cannot be reached, or is busy.
+    Away,
+    Failed(Box<Failure>),
+}
+
+impl From<Failure> for Interrupted {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(Box::new(failure))
+    }
+}
+
+struct Follower {
+    /// The last revision that was printed or left out.
+    position: u64,
+    /// The number and the time of a revision of the history that `position` belongs to.
+    known: Option<(u64, String)>,
+    is_away: bool,
+}
+
+impl Follower {
+    /// Follows one connection to its end.
+    fn connect(
+        &mut self,
+        api: &Api,
+        line: &RequestLine,
+        show: Show<'_>,
+    ) -> Result<(), Interrupted> {
+        self.check_history(api)?;
+        let opened = api.events_after(line, self.position, CONNECTION);
+        let stream = match opened.map_err(|_| Interrupted::Away)? {
+            Ok(stream) => stream,
+            Err(answer) => {
+                body(answer)?;
+                let cause = "this gateway has no stream of revisions";
+                return Err(Failure::new(WHAT, cause, "upgrade it, or remove --follow").into());
+            }
+        };
+        if std::mem::take(&mut self.is_away) {
+            note(&format!("{WHAT}: connected again"));
+        }
+        let mut events = Events(BufReader::new(stream));
+        while let Ok(Some(event)) = events.next() {
+            self.take(&event, show).map_err(Failure::from)?;
+        }
+        Ok(())
+    }
+
+    /// Starts again if the gateway has another history with the same numbers. The stream cannot tell that from an id.
+    fn check_history(&mut self, api: &Api) -> Result<(), Interrupted> {
+        let Some((id, time)) = &self.known else {
+            return Ok(());
+        };
+        let answer = api.call(&newest(Some(id.saturating_add(1))), None);
+        let page = body(answer.map_err(|_| Interrupted::Away)?)?;
+        let found = items(&page["items"]).first().and_then(identity);
+        if found.is_some_and(|found| found.0 == *id && found.1 != *time) {
+            self.starts_again();
+            self.position = 0;
+        }
+        Ok(())
+    }
+
+    fn starts_again(&mut self) {
+        note(&format!(
+            "{WHAT}: the gateway has lost its state, so its revisions start again"
+        ));
+        self.known = None;
+    }
+
+    fn take(&mut self, event: &Event, show: Show<'_>) -> io::Result<()> {
+        let data = event.data.as_deref();
+        let data = data.and_then(|data| serde_json::from_str::<Value>(data).ok());
+        match (event.name.as_str(), data) {
+            ("lost", Some(data)) => match data["lost"].as_u64() {
+                Some(count) => note(&format!(
+                    "{WHAT}: skipped {count} that are no longer stored"
+                )),
+                None => self.starts_again(),
+            },
+            ("", Some(revision)) => {
+                show(&revision)?;
+                self.known = identity(&revision);
+            }
+            // A later release may have other events.
+            _ => {}
+        }
+        let id = event.id.as_deref().and_then(|id| id.parse().ok());
+        self.position = id.unwrap_or(self.position);
+        Ok(())
+    }
+}
+
+/// The request for the newest revision before `before`.
+fn newest(before: Option<u64>) -> RequestLine {
+    LIST_REVISIONS.with(&RevisionsQuery {
+        limit: Some(1),
+        cursor: before,
+        ..RevisionsQuery::default()
+    })
+}
+
+fn identity(revision: &Value) -> Option<(u64, String)> {
+    let time = revision["created_at"].as_str()?;
+    Some((revision["id"].as_u64()?, time.to_owned()))
+}
+
+fn body(answer: Answer) -> Result<Value, Interrupted> {
+    answer
+        .json()
+        .map_err(|problem| match problem.is_temporary() {
+            true => Interrupted::Away,
+            false => problem.of(WHAT, HINT, Diagnostic::to_string).into(),
+        })
+}

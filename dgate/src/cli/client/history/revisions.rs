@@ -1,0 +1,185 @@
+//! `dgate revisions`: the list of revisions, one of them in detail, or the history of one resource.
+
+use std::ffi::OsStr;
+
+use clap::builder::{PossibleValue, TypedValueParser};
+use serde_json::Value;
+
+use super::{HINT, follow};
+use crate::admin::endpoints::{GET_REVISION, LIST_REVISIONS};
+use crate::admin::messages::RevisionsQuery;
+use crate::cli::client::failure::Failure;
+use crate::cli::client::output::{Form, Paint, harmless, note, print, record};
+use crate::cli::client::resources::pages;
+use crate::cli::client::table::{items, labelled, listing, plain, time};
+use crate::cli::client::target::{KindParser, Target};
+use crate::cli::client::{Client, changes};
+use crate::resource::Kind;
+
+/// Arguments of `dgate revisions`.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Revisions {
+    /// Number of a revision, to show it in detail; or a kind of resource, to list only its changes
+    #[arg(value_name = "ID|KIND", value_parser = SubjectParser, hide_possible_values = true)]
+    subject: Option<Subject>,
+    /// namespace/name, or a name in the namespace `default`: show each change of this resource with its lines
+    #[arg(id = "resource", value_name = "KEY", conflicts_with = "namespace")]
+    key: Option<String>,
+    /// Only changes in this namespace
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Maximum number of revisions, newest first [default: 20, with --follow 0]
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    limit: Option<usize>,
+    /// Print each new revision until Ctrl-C, and reconnect if the connection is lost
+    #[arg(short, long)]
+    follow: bool,
+    #[command(flatten)]
+    client: Client,
+}
+
+#[derive(Clone, Copy)]
+enum Subject {
+    Revision(u64),
+    Kind(Kind),
+}
+
+#[derive(Clone)]
+struct SubjectParser;
+
+impl TypedValueParser for SubjectParser {
+    type Value = Subject;
+
+    fn parse_ref(
+        &self,
+        cmd: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Subject, clap::Error> {
+        match value.as_encoded_bytes().first() {
+            Some(b'0'..=b'9') => {
+                let id = clap::value_parser!(u64).parse_ref(cmd, arg, value);
+                id.map(Subject::Revision)
+            }
+            _ => KindParser.parse_ref(cmd, arg, value).map(Subject::Kind),
+        }
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        KindParser.possible_values()
+    }
+}
+
+impl Revisions {
+    pub(in crate::cli::client) fn run(&self) -> Result<(), Failure> {
+        let kind = match self.subject {
+            Some(Subject::Revision(id)) => return self.one(id),
+            Some(Subject::Kind(Kind::Document)) => {
+                let hint =
+                    "`dgate get document KEY` shows the version and the time of the last write";
+                return Err(Failure::usage(
+                    "revisions",
+                    "documents have no revisions",
+                    hint,
+                ));
+            }
+            Some(Subject::Kind(kind)) => Some(kind),
+            None => None,
+        };
+        let target = kind.zip(self.key.as_deref());
+        let target = target.map(|(kind, key)| Target::parse(kind, key));
+        let target = target.transpose()?;
+        let line = LIST_REVISIONS.with(&RevisionsQuery {
+            namespace: self.namespace.clone(),
+            kind: kind.map(|kind| kind.singular().to_owned()),
+            key: target.as_ref().map(Target::key),
+            ..RevisionsQuery::default()
+        });
+        let (api, output) = (self.client.connection.open()?, &self.client.output);
+        if self.follow {
+            let show = |revision: &Value| match (output.form, &target) {
+                (Form::Table, Some(_)) => print(&(in_detail(revision) + "\n")),
+                (Form::Table, None) => print(&in_one_line(revision)),
+                (form, _) => print(&record(revision, form)),
+            };
+            return follow::run(&api, &line, self.limit.unwrap_or(0), &show);
+        }
+        let found = pages(&api, &line, Some(self.limit.unwrap_or(20)), "revisions")?;
+        let Some(target) = target else {
+            return Ok(output.show(&found.into(), table)?);
+        };
+        if found.is_empty() && output.is_for_people() {
+            note(&format!("no stored revision changes {target}"));
+        }
+        Ok(output.show(&found.into(), |found| {
+            let each: Vec<_> = items(found).iter().map(in_detail).collect();
+            each.join("\n")
+        })?)
+    }
+
+    fn one(&self, id: u64) -> Result<(), Failure> {
+        let what = format!("revision {id}");
+        if self.key.is_some() || self.namespace.is_some() || self.limit.is_some() || self.follow {
+            let cause = "the number of a revision excludes KEY, --namespace, --limit and --follow";
+            return Err(Failure::usage(what, cause, "remove them, or the number"));
+        }
+        let api = self.client.connection.open()?;
+        let answer = api.call(&GET_REVISION.at(&[&id.to_string()]), None)?;
+        let revision = answer.or_fail(&what, HINT)?;
+        Ok(self.client.output.show(&revision, in_detail)?)
+    }
+}
+
+/// The number of all changes, also of those that a filter leaves out.
+fn change_count(revision: &Value) -> u64 {
+    let listed = items(&revision["changes"]).len() as u64;
+    revision["change_count"].as_u64().unwrap_or(listed)
+}
+
+fn table(revisions: &Value) -> String {
+    let head = ["id", "created", "author", "changes", "message"];
+    listing(&head, items(revisions), |item| {
+        vec![
+            plain(&item["id"]),
+            time(&item["created_at"]),
+            plain(&item["author"]),
+            change_count(item).to_string(),
+            plain(&item["message"]),
+        ]
+    })
+}
+
+/// `13  2026-01-31 12:00:00Z  ann  update route shop/cart and 2 more  faster`
+fn in_one_line(revision: &Value) -> String {
+    let first = ["op", "kind", "key"].map(|field| plain(&revision["changes"][0][field]));
+    let changes = match change_count(revision) {
+        0 | 1 => first.join(" "),
+        count => format!("{} and {} more", first.join(" "), count - 1),
+    };
+    let cells = [
+        plain(&revision["id"]),
+        time(&revision["created_at"]),
+        plain(&revision["author"]),
+        changes,
+        plain(&revision["message"]),
+    ];
+    format!("{}\n", harmless(&cells.join("  ")).trim_end())
+}
+
+fn in_detail(revision: &Value) -> String {
+    let (paint, id) = (Paint::for_stdout(), &revision["id"]);
+    let title = paint.bold(&format!("revision {id}"));
+    let listed = items(&revision["changes"]).len() as u64;
+    let others = match change_count(revision).saturating_sub(listed) {
+        0 => String::new(),
+        count => format!("{count}, see `dgate revisions {id}`"),
+    };
+    let fields = labelled(&[
+        ("created", time(&revision["created_at"])),
+        ("author", plain(&revision["author"])),
+        ("message", plain(&revision["message"])),
+        ("rollout", plain(&revision["rollout"])),
+        ("other changes", others),
+    ]);
+    title + "\n" + &fields + "\n" + &changes::detailed(&revision["changes"], paint)
+}

@@ -1,0 +1,198 @@
+//! Reads the history: pages of revisions in both directions, their changes, and what a rollback or an undo needs.
+//! Revisions that are not durable yet are hidden.
+
+use super::{ChangeRecord, Changed, Revision};
+use crate::ledger::record::Record;
+use crate::ledger::{Holder, Ledger, LedgerError, PAGE_BYTES, Unreadable, layout};
+use crate::resource::{Key, Spec};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The differences between the current state and an earlier one.
+pub(crate) struct Earlier {
+    /// The earlier form and owner of resources. `None` if a resource did not exist.
+    pub(crate) resources: BTreeMap<Key, Option<(Spec, Holder)>>,
+    /// Names of the credentials that were removed permanently since then.
+    pub(crate) revoked: BTreeSet<String>,
+}
+
+/// The changes of one revision, and what has happened since.
+pub(crate) struct Aftermath {
+    pub(crate) changes: Vec<Changed>,
+    /// The last revision that has changed each resource after it.
+    pub(crate) later: BTreeMap<Key, u64>,
+    /// Names of the credentials that it or a later revision has removed permanently.
+    pub(crate) revoked: BTreeSet<String>,
+}
+
+impl Ledger {
+    /// Lists up to `limit` revisions before `before`, newest first. The flag tells whether there are more.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn revisions(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<(Vec<Revision>, bool), LedgerError> {
+        self.revisions_where(before, limit, &|_| true)
+    }
+
+    /// Like [`Self::revisions`], for those that are `wanted`. The callback must not call the store.
+    pub(crate) fn revisions_where(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+        wanted: &dyn Fn(&Revision) -> bool,
+    ) -> Result<(Vec<Revision>, bool), LedgerError> {
+        let end = before.map_or_else(layout::revisions_end, layout::revision);
+        let durable = self.published().revision();
+        let (mut found, mut held, mut more) = (Vec::new(), 0, false);
+        let mut failed = None;
+        self.store
+            .scan_back(&layout::revision(0), Some(&end), &mut |_, bytes| {
+                match serde_json::from_slice::<Revision>(bytes) {
+                    Ok(revision) if revision.id > durable || !wanted(&revision) => true,
+                    Ok(_) if found.len() == limit || held > PAGE_BYTES => {
+                        more = true;
+                        false
+                    }
+                    Ok(revision) => {
+                        held += bytes.len();
+                        found.push(revision);
+                        true
+                    }
+                    Err(error) => {
+                        failed = Some(Unreadable::new("revision", error));
+                        false
+                    }
+                }
+            })?;
+        failed.map_or(Ok((found, more)), |e| Err(e.into()))
+    }
+
+    /// Lists the revisions after `after`, oldest first, until they have more than `max_bytes`.
+    #[cfg(feature = "admin")]
+    pub(crate) fn revisions_after(
+        &self,
+        after: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<Revision>, LedgerError> {
+        let durable = self.published().revision();
+        let (mut found, mut held) = (Vec::new(), 0);
+        if after >= durable {
+            return Ok(found);
+        }
+        let (from, end) = (layout::revision(after + 1), layout::revision(durable + 1));
+        crate::ledger::scan(&*self.store, &from, &end, &mut |_, bytes| {
+            let revision = serde_json::from_slice(bytes);
+            found.push(revision.map_err(|error| Unreadable::new("revision", error))?);
+            held += bytes.len();
+            Ok(held <= max_bytes)
+        })?;
+        Ok(found)
+    }
+
+    /// Reads a revision, if it is stored.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn revision(&self, id: u64) -> Result<Option<Revision>, LedgerError> {
+        let (after, _) = self.revisions(id.checked_add(1), 1)?;
+        Ok(after.into_iter().find(|revision| revision.id == id))
+    }
+
+    /// The changes of the revisions from `first` to `last` (inclusive), newest revision first. Within a revision they
+    /// have the order of the changeset.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn changes(&self, first: u64, last: u64) -> Result<Vec<Changed>, LedgerError> {
+        let end = last
+            .checked_add(1)
+            .map_or_else(layout::changes_end, |next| layout::change(next, 0));
+        // A commit could remove the source of a module between the two reads.
+        let _no_commit = self.inner.lock();
+        let mut found: Vec<(u64, ChangeRecord)> = Vec::new();
+        self.visit_changes(&layout::change(first, 0), &end, &mut |id, record| {
+            found.push((id, record));
+        })?;
+        // The sort is stable, so the order within a revision is kept.
+        found.sort_by_key(|(id, _)| std::cmp::Reverse(*id));
+        let changed = |(_, record)| self.changed(record);
+        found.into_iter().map(changed).collect()
+    }
+
+    /// The changes of a revision whose resources are `wanted`. Reads no others, because there may be thousands.
+    #[cfg(feature = "admin")]
+    pub(crate) fn changes_where(
+        &self,
+        revision: &Revision,
+        wanted: &dyn Fn(&Key) -> bool,
+    ) -> Result<Vec<Changed>, LedgerError> {
+        let _no_commit = self.inner.lock();
+        let mut found = Vec::new();
+        for (at, _) in (0..).zip(&revision.changes).filter(|(_, c)| wanted(&c.key)) {
+            // A commit may have deleted the revision since it was read.
+            if let Some(bytes) = self.store.get(&layout::change(revision.id, at))? {
+                found.push(self.changed(ChangeRecord::read(&bytes)?)?);
+            }
+        }
+        Ok(found)
+    }
+
+    fn changed(&self, record: ChangeRecord) -> Result<Changed, LedgerError> {
+        let key = &record.change.key;
+        let holder = |record: &Option<Record>| record.as_ref().map(Record::holder);
+        let (before, after) = (holder(&record.before), holder(&record.after));
+        let spec = |record: Option<Record>| record.map(|r| self.spec(key, r)).transpose();
+        Ok(Changed {
+            holders: (before.unwrap_or_default(), after.unwrap_or_default()),
+            before: spec(record.before)?,
+            after: spec(record.after)?,
+            change: record.change,
+        })
+    }
+
+    /// The earlier form of all resources that have changed since revision `id`.
+    pub(crate) fn earlier(&self, id: u64) -> Result<Earlier, LedgerError> {
+        let _no_commit = self.inner.lock();
+        let (mut then, mut revoked) = (BTreeMap::new(), BTreeSet::new());
+        let from = layout::change(id.saturating_add(1), 0);
+        self.visit_changes(&from, &layout::changes_end(), &mut |_, record| {
+            revoked.extend(record.revoked);
+            // The first change after revision `id` contains the resource as it was then.
+            then.entry(record.change.key).or_insert(record.before);
+        })?;
+        let mut resources = BTreeMap::new();
+        for (key, record) in then {
+            let holder = record.as_ref().map(Record::holder);
+            let spec = record.map(|record| self.spec(&key, record)).transpose()?;
+            resources.insert(key, spec.zip(holder));
+        }
+        Ok(Earlier { resources, revoked })
+    }
+
+    /// What an undo of revision `id` needs, if that is stored.
+    pub(crate) fn aftermath(&self, id: u64) -> Result<Option<Aftermath>, LedgerError> {
+        let _no_commit = self.inner.lock();
+        let (mut own, mut later, mut revoked) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+        let (from, end) = (layout::change(id, 0), layout::changes_end());
+        self.visit_changes(&from, &end, &mut |revision, mut record| {
+            revoked.extend(record.revoked.drain(..));
+            if revision == id {
+                own.push(record);
+            } else {
+                later.insert(record.change.key, revision);
+            }
+        })?;
+        if own.is_empty() || id > self.published().revision() {
+            return Ok(None);
+        }
+        let changes = own.into_iter().map(|record| self.changed(record));
+        Ok(Some(Aftermath {
+            changes: changes.collect::<Result<_, _>>()?,
+            later,
+            revoked,
+        }))
+    }
+}
