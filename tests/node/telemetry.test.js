@@ -250,6 +250,14 @@ describe("telemetry", { skip, concurrency: 3 }, () => {
     assert.equal(new Set(errors.map((point) => point.attributes["dgate.route"])).size, routes.length);
   });
 
+  test("the port of the other protocol is reported with the setting that fits", async (t) => {
+    const otel = await collector(t);
+    const http = await gateway(t, { otlp: { endpoint: otel.url("grpc") } });
+    await http.logs(/cannot export telemetry.*telemetry.otlp.protocol: grpc/);
+    const grpc = await gateway(t, { otlp: { endpoint: otel.url(), protocol: "grpc" } });
+    await grpc.logs(/cannot export telemetry.*telemetry.otlp.protocol: http\/protobuf/);
+  });
+
   test("the export causes no records that it exports, and reports a web page as a mistake", async (t) => {
     const otel = await collector(t, { always: { status: 200, type: "text/html" } });
     const env = { OTEL_EXPORTER_OTLP_LOGS_ENDPOINT: otel.url("grpc"), OTEL_EXPORTER_OTLP_LOGS_PROTOCOL: "grpc" };

@@ -391,6 +391,7 @@ impl Site {
                 dots
             }
         };
+        ctx.note_pattern(found.pattern);
         let seen = found.value.spell(ctx, sent, &normal, dots);
         let params = found.params.iter();
         let params = params

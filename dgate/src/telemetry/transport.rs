@@ -4,7 +4,7 @@
 use crate::config::{Limit, OtlpProtocol};
 use bytes::Bytes;
 use dgate_core::upstream::{Protocol, TimeoutsConfig, TlsConfig, Via};
-use dgate_core::{Body, BoxError, Error, Target, Upstream};
+use dgate_core::{Body, BoxError, Error, ErrorKind, Target, Upstream};
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use http::header::{self, HeaderValue};
@@ -98,11 +98,23 @@ impl Collector {
     pub(super) async fn send(&self, client: &Upstream, body: Bytes) -> Outcome {
         match tokio::time::timeout(self.timeout, self.exchange(client, body)).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(error)) => {
-                let error = Error::classify(error);
-                Outcome::Unreachable(error.cause_text().unwrap_or_else(|| error.to_string()))
-            }
+            Ok(Err(error)) => Outcome::Unreachable(self.failure(&Error::classify(error))),
             Err(_) => Outcome::Unreachable(format!("no response within {:?}", self.timeout)),
+        }
+    }
+
+    /// Describes an attempt without a response. The advice of the client is about services, so it is replaced.
+    fn failure(&self, error: &Error) -> String {
+        let text = error.cause_text().unwrap_or_else(|| error.to_string());
+        let is_connected = error.kind() != ErrorKind::UpstreamConnect;
+        match self.protocol {
+            OtlpProtocol::Http if text.contains("speaks only HTTP/2") => {
+                "the collector speaks only HTTP/2: set `telemetry.otlp.protocol: grpc`, or use its port for HTTP".into()
+            }
+            OtlpProtocol::Grpc if is_connected => {
+                format!("{text}; if this is the collector's port for HTTP, set `telemetry.otlp.protocol: http/protobuf`")
+            }
+            _ => text,
         }
     }
 

@@ -149,15 +149,28 @@ async fn spans_form_a_tree_and_each_request_names_its_own_span() {
 }
 
 #[tokio::test]
-async fn a_span_never_has_the_name_of_another_pattern() {
+async fn a_span_has_the_pattern_that_has_matched() {
     let upstream = TestUpstream::echo();
     let mut bundle = proxy_to(upstream.url());
-    bundle["routes"][0]["paths"] = json!(["/carts", "~^/orders/[0-9]+$"]);
+    bundle["routes"][0]["paths"] = json!([
+        "/carts",
+        "~^/orders/[0-9]+$",
+        "/f/{name}.png",
+        "/f/{name}.css"
+    ]);
+    bundle["routes"][0]["trailing_slash"] = "ignore".into();
     let traced = Traced::start(bundle, 1.0);
-    assert_eq!(traced.get("/orders/7", "").await.status, 200);
-    let root = &traced.next().await.spans[0];
-    assert_eq!(root.name, "GET");
-    assert_has(root, json!({"http.route": null, "dgate.route": "all"}));
+    for (path, pattern) in [
+        ("/orders/7", "~^/orders/[0-9]+$"),
+        ("/f/a.css", "/f/{name}.css"),
+        ("/c%61rts", "/carts"),
+        ("/carts/", "/carts"),
+    ] {
+        assert_eq!(traced.get(path, "").await.status, 200);
+        let root = &traced.next().await.spans[0];
+        assert_eq!(root.name, format!("GET {pattern}"));
+        assert_has(root, json!({"http.route": pattern, "dgate.route": "all"}));
+    }
 }
 
 #[tokio::test]

@@ -31,6 +31,15 @@ impl Exchange {
         self
     }
 
+    /// Tells the trace, if there is one, which path pattern the router has matched.
+    #[doc(hidden)]
+    #[inline]
+    pub fn note_pattern(&self, pattern: &str) {
+        if let Some(timeline) = self.timeline() {
+            timeline.note_pattern(pattern);
+        }
+    }
+
     /// Whether the request has a valid debug token.
     #[doc(hidden)]
     #[inline]

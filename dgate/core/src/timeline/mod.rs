@@ -63,6 +63,8 @@ struct State {
     /// With a debug token, the names and starts of the other spans. They show what a request has waited for in vain.
     unfinished: Vec<Entry>,
     hooks: Vec<Hook>,
+    /// The path patterns that the router has matched: one, or one for each version in a rollout.
+    patterns: Vec<Box<str>>,
     begun: u32,
     dropped: u32,
 }
@@ -199,6 +201,22 @@ impl Timeline {
                 ..Entry::new(metric, description)
             },
         })))
+    }
+
+    #[cold]
+    pub(crate) fn note_pattern(&self, pattern: &str) {
+        self.shared.state.lock().patterns.push(pattern.into());
+    }
+
+    /// The path pattern of a route that has matched the request.
+    pub(crate) fn pattern_among<'a>(&self, patterns: &'a [String]) -> Option<&'a str> {
+        if let [only] = patterns {
+            return Some(only);
+        }
+        let state = self.shared.state.lock();
+        let of_route = |noted: &str| patterns.iter().find(|own| *own == noted);
+        let found = state.patterns.iter().rev().find_map(|one| of_route(one));
+        found.map(String::as_str)
     }
 
     /// The value of `Server-Timing`. The first call decides, so that the response and the log have the same one.

@@ -88,13 +88,6 @@ impl Span {
         self.attributes.push((key, Value::Int(number)));
     }
 
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
-        self.attributes.iter().find_map(|found| match found {
-            (known, Value::Text(text)) if *known == key => Some(text.as_str()),
-            _ => None,
-        })
-    }
-
     /// Sets the method, also as the name. Clients can invent methods, so the unknown ones share a name.
     pub(crate) fn set_method(&mut self, method: &Method) {
         const KNOWN: [&str; 10] = [

@@ -119,6 +119,8 @@ pub(super) struct Match<'r, 'p, T> {
     pub(super) params: Params<'r, 'p>,
     /// The rest of the path, if the route ends in `**` or a rest parameter.
     pub(super) rest: Option<&'p str>,
+    /// The pattern as written.
+    pub(super) pattern: &'r str,
     priority: i32,
 }
 
@@ -149,7 +151,6 @@ struct Route<T> {
     regex: Option<PathRegex>,
     is_fixed: bool,
     /// The pattern as written.
-    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
     path: Box<str>,
     #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
     is_twin: bool,
@@ -325,6 +326,7 @@ impl<T> Router<T> {
             value: &route.value,
             params,
             rest,
+            pattern: &route.path,
             priority: route.priority,
         })
     }

@@ -124,3 +124,15 @@ async fn it_sends_a_request_with_a_token_or_prints_one() {
             .is_some()
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn send_marks_the_timings_of_the_upstream() {
+    let upstream = TestUpstream::with(|_| async {
+        let response = http::Response::builder().header("server-timing", "total;dur=900");
+        response.body("text").unwrap()
+    });
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), json!({}));
+    let text = output(&gateway, &["--send", &gateway.url()]);
+    assert!(text.contains("900.000 ms  upstream: total"), "{text}");
+    assert_eq!(text.matches(" ms  total").count(), 1, "{text}");
+}

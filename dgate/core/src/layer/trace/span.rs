@@ -9,8 +9,6 @@ use crate::timeline::{Context, Kind, Span, TRACESTATE, Timeline, Tracer};
 use http::header::USER_AGENT;
 use http::uri::Authority;
 
-const PATH: &str = "url.path";
-
 /// Gives a new exchange its timeline, if it is sampled or has a debug token. `is_inherited`: the context came with the
 /// request. A request that is not sampled keeps its `traceparent`, so that the trace has no gap.
 pub(super) fn begin(
@@ -48,7 +46,7 @@ fn of_request(ctx: &Exchange, req: &Request) -> Span {
     };
     span.set_method(req.method());
     span.set_version(req.version());
-    span.add_text(PATH, req.uri().path());
+    span.add_text("url.path", req.uri().path());
     let client = ctx.client();
     let address = client.address.as_ref();
     let https = address.map_or(client.tls.is_some(), |address| address.https);
@@ -85,7 +83,7 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
             span.add_text("dgate.namespace", &namespace);
         }
         if let Some(route) = ctx.route() {
-            if let Some(pattern) = pattern(&route.paths, span.text(PATH).unwrap_or_default()) {
+            if let Some(pattern) = timeline.pattern_among(&route.paths) {
                 let method = std::mem::take(&mut span.name);
                 span.set_name(&[&method, pattern]);
                 span.add_text("http.route", pattern);
@@ -103,28 +101,4 @@ pub(super) fn end(timeline: &Timeline, ctx: &Exchange, outcome: &Outcome) {
             span.add_number("dgate.rollout", rollout);
         }
     });
-}
-
-/// The pattern of a route that names a request. The router does not keep it, because that would cost every request.
-/// Among several, it is the one that has the most segments in common with the path. Regular expressions are not
-/// evaluated, so there may be none.
-fn pattern<'a>(patterns: &'a [String], path: &str) -> Option<&'a str> {
-    let likeness = |pattern: &&String| {
-        let (mut segments, mut same) = (path.split('/'), 0);
-        for wanted in pattern.split('/') {
-            if wanted == "**" || wanted.starts_with("{*") {
-                return Some((same, false));
-            }
-            match segments.next()? {
-                segment if segment == wanted => same += 1,
-                _ if wanted.contains(['{', '*']) => {}
-                _ => return None,
-            }
-        }
-        segments.all(str::is_empty).then_some((same, true))
-    };
-    // Of equal ones, this returns the last that it sees.
-    let best = patterns.iter().rev().max_by_key(likeness);
-    let best = best.filter(|best| patterns.len() == 1 || likeness(best).is_some());
-    best.map(String::as_str)
 }

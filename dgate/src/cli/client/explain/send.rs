@@ -20,6 +20,8 @@ pub(super) struct Sent {
     /// `exchange.id` in the log.
     request_id: Option<String>,
     timings: Vec<Timing>,
+    /// The entries that the upstream has sent.
+    upstream_timings: Vec<Timing>,
 }
 
 /// An entry of `Server-Timing`.
@@ -87,13 +89,18 @@ pub(super) fn send(
         all.filter_map(|value| value.to_str().ok())
             .collect::<Vec<_>>()
     };
-    let entries = values("server-timing")
-        .into_iter()
-        .flat_map(|line| split(line, ','));
+    let timings = |lines: &[&str]| {
+        let entries = lines.iter().flat_map(|line| split(line, ','));
+        entries.filter_map(Timing::parse).collect()
+    };
+    // The gateway adds its line after those of the upstream.
+    let mut lines = values("server-timing");
+    let own = lines.pop();
     Ok(Sent {
         status: response.status().as_u16(),
         request_id: values("x-request-id").first().map(|id| (*id).to_owned()),
-        timings: entries.filter_map(Timing::parse).collect(),
+        timings: timings(own.as_slice()),
+        upstream_timings: timings(&lines),
     })
 }
 
@@ -161,10 +168,12 @@ impl Sent {
                 + "The response has no timings of the gateway. Does the URL lead to the gateway of --admin?\n";
         }
         let mut table = Table::new(vec!["time", "part", "detail"]);
-        for timing in &self.timings {
+        let own = self.timings.iter().map(|timing| ("", timing));
+        let others = self.upstream_timings.iter().map(|one| ("upstream: ", one));
+        for (source, timing) in own.chain(others) {
             table.row(vec![
                 (timing.duration_ms).map_or(String::new(), |ms| format!("{ms:>9.3} ms")),
-                harmless(&timing.name),
+                format!("{source}{}", harmless(&timing.name)),
                 harmless(timing.description.as_deref().unwrap_or_default()),
             ]);
         }
