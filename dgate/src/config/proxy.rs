@@ -136,6 +136,10 @@ pub struct ProxyTlsConfig {
     #[serde(deserialize_with = "address::one_or_many")]
     #[schemars(schema_with = "address::one_or_many_schema::<ListenAddr>")]
     pub listen: Vec<ListenAddr>,
+    /// The port at which clients reach HTTPS, if a port mapping leads to `listen`. Redirects to HTTPS go there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub public_port: Option<u16>,
     /// File with the default certificate and its chain in PEM, relative to the configuration file. It is used for hosts
     /// without a domain that has a certificate. Without it, their handshake fails.
     #[serde(default)]

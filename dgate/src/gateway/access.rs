@@ -23,9 +23,15 @@ pub(super) struct Https {
     /// The port for clients of port 80, whose `Host` header has no port. If the gateway does not listen on port 80, a port
     /// mapping (of a container or load balancer) leads to it, and usually there is another one for 443.
     beside_80: AtomicU16,
+    /// `proxy.tls.public_port`, which replaces both. 0 if it is not set.
+    public: AtomicU16,
 }
 
 impl Https {
+    pub(super) fn set_public(&self, port: Option<u16>) {
+        self.public.store(port.unwrap_or(0), Ordering::Relaxed);
+    }
+
     #[cfg(feature = "tls")]
     pub(super) fn set(&self, port: u16, direct: bool) {
         self.listener.store(port, Ordering::Relaxed);
@@ -99,7 +105,8 @@ fn location(host: &str, https: &Https, req: &Request) -> String {
     // The target `*` has no path.
     let target = req.uri().path_and_query().map_or("/", |t| t.as_str());
     let target = if target.starts_with('/') { target } else { "/" };
-    match port.load(Ordering::Relaxed) {
+    let public = Some(https.public.load(Ordering::Relaxed)).filter(|port| *port != 0);
+    match public.unwrap_or_else(|| port.load(Ordering::Relaxed)) {
         0 | 443 => format!("https://{name}{target}"),
         port => format!("https://{name}:{port}{target}"),
     }

@@ -82,11 +82,13 @@ struct Edge {
 
 impl DGate {
     pub(crate) fn new(settings: Settings, control: Control, layers: &[PipelineLayer]) -> Self {
+        let https = access::Https::default();
+        https.set_public(settings.public_https_port);
         let edge = Arc::new(Edge {
             settings: ArcSwap::from_pointee(settings),
             snapshot: control.snapshot().clone(),
             recording: recording::Recording::default(),
-            https: access::Https::default(),
+            https,
             #[cfg(feature = "cli")]
             acme: arc_swap::ArcSwapOption::empty(),
             #[cfg(feature = "tls")]
@@ -126,6 +128,7 @@ impl DGate {
 
     /// Replaces the settings for new requests.
     pub fn set_settings(&self, settings: Settings) {
+        self.0.edge.https.set_public(settings.public_https_port);
         self.0.edge.settings.store(Arc::new(settings));
     }
 

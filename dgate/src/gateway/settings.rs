@@ -45,6 +45,8 @@ pub struct Settings {
     pub shutdown_timeout: Duration,
     /// The headers with the client address. `None` for only `X-Forwarded-For`.
     pub(super) client_ip_headers: Option<Vec<HeaderName>>,
+    /// The port for redirects to HTTPS, if the configuration names one.
+    pub(super) public_https_port: Option<u16>,
     /// The headers for every response that have placeholders. They are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
     geoip: Option<Arc<Geoip>>,
@@ -102,6 +104,7 @@ impl Settings {
             workers: proxy.workers,
             shutdown_timeout: proxy.shutdown_timeout.into(),
             client_ip_headers: Some(client_ip_headers).filter(|names| *names != [FOR]),
+            public_https_port: proxy.tls.as_ref().and_then(|tls| tls.public_port),
             header_templates,
             geoip: None,
             counts_consumers: config.metrics.consumers,

@@ -316,6 +316,18 @@ async fn redirects_plain_http_to_https() {
         .await
         .unwrap();
     assert_eq!(client.get("a.test").await.unwrap().0, 200);
+
+    let mut forwarded = config(false, json!({}));
+    forwarded["proxy"]["tls"]["public_port"] = 4443.into();
+    let place = edge.process.place();
+    place.write("dgate.yaml", &forwarded.to_string());
+    edge.process.signal("HUP");
+    edge.process.wait_for_line("reloaded");
+    for request in [request, mapped] {
+        let answer = ask(edge.process.addr(), request).await;
+        let location = answer.header("location").unwrap();
+        assert!(location.starts_with("https://a.test:4443/x"), "{location}");
+    }
 }
 
 #[tokio::test]
