@@ -1,10 +1,10 @@
-//! A request as its handler gets it, and its preconditions (RFC 9110 section 13). Errors become problem documents.
+//! A request as its handler gets it. Errors become problem documents.
 
-use super::messages::NoQuery;
+use super::messages::{DeleteQuery, NoQuery, WriteQuery};
 use super::problem::Refusal;
 use super::{Shared, query};
 use crate::config::{Format, Node, parse, told, typed_at};
-use crate::control::Control;
+use crate::control::{Applied, Control};
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
@@ -12,12 +12,16 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{self, HeaderMap};
 use http::request::Parts;
+use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::any::TypeId;
 use std::marker::PhantomData;
 use std::sync::Arc;
+
+/// Maximum number of characters in the comment for a revision.
+const MESSAGE: usize = 4096;
 
 pub(super) type Answer<T = Response> = Result<T, Refusal>;
 
@@ -36,8 +40,8 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
     pub(super) async fn read(shared: Shared, request: Request, has_body: bool) -> Answer<Self> {
         let (mut head, body) = request.into_parts();
         // A read ignores the parameters of other endpoints, because released programs may send them.
-        if TypeId::of::<Q>() == TypeId::of::<NoQuery>() && !head.method.is_safe() {
-            query::reject_foreign(&head.uri)?;
+        if let Some(own) = open_query::<Q>().filter(|_| !head.method.is_safe()) {
+            query::reject_foreign(&head.uri, own)?;
         }
         let path = Path::<Vec<(String, String)>>::from_request_parts(&mut head, &()).await;
         let Path(path) = path.map_err(|error| Refusal::malformed(error.body_text()))?;
@@ -60,6 +64,16 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
     }
 }
 
+/// The parameters of a query that ignores unknown names. `None` for a query that rejects them itself.
+fn open_query<Q: 'static>() -> Option<&'static [&'static str]> {
+    match TypeId::of::<Q>() {
+        id if id == TypeId::of::<NoQuery>() => Some(&[]),
+        id if id == TypeId::of::<WriteQuery>() => Some(&["message"]),
+        id if id == TypeId::of::<DeleteQuery>() => Some(&["cascade", "message"]),
+        _ => None,
+    }
+}
+
 impl<Q, B> Call<Q, B> {
     pub(super) fn control(&self) -> Arc<Control> {
         self.shared.gateway.control().clone()
@@ -69,6 +83,22 @@ impl<Q, B> Call<Q, B> {
     pub(super) fn parameter(&self, name: &str) -> &str {
         let found = self.path.iter().find(|(known, _)| known == name);
         found.map_or("", |(_, value)| value.as_str())
+    }
+
+    /// The comment for the revision: the parameter `message`, or else the header `X-DGate-Message`.
+    pub(super) fn message(&self, parameter: Option<&str>) -> Answer<String> {
+        let header = self.head.headers.get("x-dgate-message");
+        let header = percent_decode(header.map_or(&[][..], |value| value.as_bytes()));
+        let (name, text) = match parameter {
+            Some(text) => ("`message`", Some(text.into())),
+            None => ("X-DGate-Message", header.decode_utf8().ok()),
+        };
+        let text = text.filter(|text| text.chars().count() <= MESSAGE);
+        text.map(Into::into).ok_or_else(|| {
+            Refusal::malformed(format!(
+                "{name} must be percent-encoded UTF-8 with at most {MESSAGE} characters"
+            ))
+        })
     }
 
     /// The body as a tree, for a validator.
@@ -91,6 +121,11 @@ impl<Q, B: DeserializeOwned + JsonSchema + 'static> Call<Q, B> {
 /// A response with a message. Its fields are in alphabetical order, as in all other responses.
 pub(super) fn json_response<T: Serialize>(message: &T) -> Response {
     axum::Json(serde_json::to_value(message).unwrap_or_default()).into_response()
+}
+
+/// The response of a dry run. It is the same for all writes.
+pub(super) fn dry_run_response(applied: &Applied) -> Response {
+    raw_json(applied.to_text())
 }
 
 /// A response with text that is JSON already.
@@ -155,69 +190,6 @@ fn parsed(headers: &HeaderMap, bytes: &[u8]) -> Answer<Node> {
     })
 }
 
-/// The condition in `If-Match`.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum IfMatch {
-    /// `*`: the resource must exist.
-    Any,
-    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones (section 13.1.1).
-    OneOf(Vec<u64>),
-}
-
-impl IfMatch {
-    /// Reads the header, if it exists.
-    ///
-    /// # Errors
-    /// The value is neither `*` nor a list of entity tags.
-    pub(super) fn read(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
-        let lines: Vec<_> = headers.get_all(header::IF_MATCH).iter().collect();
-        if lines.is_empty() {
-            return Ok(None);
-        }
-        // Multiple header lines form one list (section 5.3).
-        let lines: Vec<_> = lines
-            .into_iter()
-            .map(|line| String::from_utf8_lossy(line.as_bytes()))
-            .collect();
-        let malformed = || {
-            let detail = "If-Match must be `*` or revisions in quotes, as in ETag: \"7\"";
-            Refusal::malformed(detail)
-        };
-        Self::parse(&lines.join(","))
-            .map(Some)
-            .ok_or_else(malformed)
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        if text.trim_matches([' ', '\t']) == "*" {
-            return Some(Self::Any);
-        }
-        let (mut tags, mut any) = (Vec::new(), false);
-        // List elements may be empty.
-        let mut rest = text.trim_start_matches([' ', '\t', ',']);
-        while !rest.is_empty() {
-            let (weak, quoted) = match rest.strip_prefix("W/") {
-                Some(quoted) => (true, quoted),
-                None => (false, rest),
-            };
-            let (tag, after) = quoted.strip_prefix('"')?.split_once('"')?;
-            if tag.contains(|c: char| c <= ' ' || c == '\x7f') {
-                return None;
-            }
-            let after = after.trim_start_matches([' ', '\t']);
-            if !(after.is_empty() || after.starts_with(',')) {
-                return None;
-            }
-            any = true;
-            // Tags are compared as text, so `07` differs from `7`.
-            let ours = tag.parse::<u64>().ok().filter(|n| n.to_string() == tag);
-            tags.extend(ours.filter(|_| !weak));
-            rest = after.trim_start_matches([' ', '\t', ',']);
-        }
-        any.then_some(Self::OneOf(tags))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,32 +202,5 @@ mod tests {
         let rejection = Bytes::from_request(http::Request::new(stalled), &()).await;
         let response = unread(rejection.unwrap_err()).into_response();
         assert_eq!(response.status(), StatusCode::REQUEST_TIMEOUT);
-    }
-
-    #[test]
-    fn parses_if_match() {
-        let of = |tags: &[u64]| Some(IfMatch::OneOf(tags.to_vec()));
-        for (text, read) in [
-            ("*", Some(IfMatch::Any)),
-            (" * ", Some(IfMatch::Any)),
-            ("\"7\"", of(&[7])),
-            ("\"7\", \"2126\"", of(&[7, 2126])),
-            (",\"7\" ,, \"8\",", of(&[7, 8])),
-            ("W/\"7\"", of(&[])),
-            ("\"a,b\", \"7\"", of(&[7])),
-            ("\"+7\"", of(&[])),
-            ("\"07\"", of(&[])),
-            ("\"\"", of(&[])),
-            ("7", None),
-            ("", None),
-            (",", None),
-            ("\"7", None),
-            ("\"7\" \"8\"", None),
-            ("\"7\", *", None),
-            ("\"a b\"", None),
-            ("w/\"7\"", None),
-        ] {
-            assert_eq!(IfMatch::parse(text), read, "{text}");
-        }
     }
 }

@@ -61,15 +61,19 @@ fn find_flag(uri: &Uri, flag: &str) -> Result<bool, Refusal> {
             if found.replace(value).is_some() {
                 return Err(invalid(format_args!("duplicate field `{flag}`")));
             }
-        } else if name.len() < 2 * flag.len()
-            && strsim::osa_distance(&name.to_lowercase(), flag) <= 2
-        {
+        } else if is_misspelt(&name, flag) {
             return Err(invalid(format_args!(
                 "unknown field `{name}`, did you mean `{flag}`?"
             )));
         }
     }
     Ok(found.unwrap_or_default())
+}
+
+/// Whether a name is a flag with a typo, as an option (`--dry-run`), or behind an escaped separator (`&amp;dry_run`).
+fn is_misspelt(name: &str, flag: &str) -> bool {
+    let name = name.trim_start_matches("amp;").trim_start_matches('-');
+    name.len() < 2 * flag.len() && strsim::osa_distance(&name.to_lowercase(), flag) <= 2
 }
 
 fn parse_flag(value: &str) -> Result<bool, &'static str> {
@@ -100,10 +104,10 @@ pub(super) fn read<T: DeserializeOwned>(uri: &Uri) -> Result<T, Refusal> {
     }
 }
 
-/// Rejects the parameters of other endpoints, for a write that has none.
-pub(super) fn reject_foreign(uri: &Uri) -> Result<(), Refusal> {
+/// Rejects the parameters of other endpoints, for a write that ignores unknown names and has the parameters `own`.
+pub(super) fn reject_foreign(uri: &Uri, own: &[&str]) -> Result<(), Refusal> {
     let is_known = |name: &str| OF_SOME.iter().any(|known| known.eq_ignore_ascii_case(name));
-    match parameters(uri).find(|one| is_known(&one.name)) {
+    match parameters(uri).find(|one| is_known(&one.name) && !own.contains(&&*one.name)) {
         Some(Parameter { name, .. }) => Err(invalid(format_args!(
             "`{name}` has no effect on this endpoint: remove it"
         ))),

@@ -48,8 +48,8 @@ pub use net::{NetPermission, NetPermissionError};
 pub use route::{Route, TrailingSlash};
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, Service};
-pub(crate) use state::FileDigest;
 pub use state::{DigestKey, State, Stored};
+pub(crate) use state::{FileDigest, Holder, Owner};
 pub(crate) use timestamp::rfc3339;
 
 use crate::input::{Diagnostic, Node, Value, join, schema_of, typed_at};
@@ -59,6 +59,14 @@ use std::sync::Arc;
 
 /// Read-only fields. They are ignored in input, so that a response can be sent back.
 pub const READ_ONLY: [&str; 4] = ["revision", "created_at", "updated_at", "warnings"];
+
+/// Further read-only fields. They are not in [`READ_ONLY`], because its length is part of its type.
+pub(crate) const ADDED_READ_ONLY: [&str; 2] = ["owner", "updated_by"];
+
+/// Whether a field is read-only in all kinds.
+pub(crate) fn is_read_only(field: &str) -> bool {
+    READ_ONLY.contains(&field) || ADDED_READ_ONLY.contains(&field)
+}
 
 /// A further read-only field of documents. In other kinds, `version` is an unknown field.
 const READ_ONLY_DOCUMENT: &str = "version";
@@ -272,11 +280,17 @@ impl Spec {
         let mut node = node.clone();
         if let Value::Map(entries) = &mut node.value {
             let of_document = kind == Kind::Document;
+            let was_read = entries
+                .iter()
+                .any(|(key, _)| key.text == READ_ONLY_DOCUMENT);
             entries.retain(|(key, _)| match &*key.text {
                 READ_ONLY_DOCUMENT => !of_document,
-                name => !READ_ONLY.contains(&name),
+                // The response of an increment is a document with this field.
+                "value" => !(of_document && was_read),
+                name => !is_read_only(name),
             });
         }
+        crate::input::drop_nulls(&mut node, &kind.schema());
         let (mut spec, errors) = match kind {
             Kind::Namespace => (Self::Namespace(typed_at(&node, prefix)?), Vec::new()),
             Kind::Domain => (Self::Domain(typed_at(&node, prefix)?), Vec::new()),
@@ -330,7 +344,7 @@ impl Spec {
         };
         let mut errors = Vec::new();
         for (field, wanted) in named {
-            match node.get(field) {
+            match node.get(field).filter(|given| given.value != Value::Null) {
                 Some(given) if given.as_str() != Some(wanted) => {
                     let detail = format!(
                         "{field} differs from `{wanted}` in the URL: correct it or leave it out"

@@ -32,9 +32,16 @@ pub(crate) struct Caches {
 struct Stores(Mutex<Vec<Weak<Store>>>);
 
 impl Stores {
+    fn all(&self) -> Vec<Arc<Store>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
     fn purge(&self, selection: &Selection) -> usize {
-        let all: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
-        all.iter().map(|store| store.purge(selection)).sum()
+        self.all().iter().map(|store| store.purge(selection)).sum()
+    }
+
+    fn count(&self, selection: &Selection) -> usize {
+        self.all().iter().map(|store| store.count(selection)).sum()
     }
 }
 
@@ -43,7 +50,7 @@ fn unique() -> String {
 }
 
 impl Caches {
-    /// Adds the store of an instance, and serves `POST /purge` of the plugin's Admin API.
+    /// Adds the store of an instance, and serves `POST /purge` and its dry run `POST /count` of the plugin's Admin API.
     pub(crate) fn join(store: &Arc<Store>, setup: &Setup) -> Result<Arc<Self>, BoxError> {
         let caches = setup.shared(|| Self::new(setup.records()))?;
         let mut stores = caches.stores.0.lock();
@@ -102,18 +109,26 @@ impl Caches {
         self: Arc<Self>,
         req: Request<Bytes>,
     ) -> Result<([(header::HeaderName, &'static str); 1], String), BoxError> {
-        if req.method() != Method::POST || req.uri().path() != "/purge" {
-            return Err(Error::new(ErrorKind::NoRoute).into());
-        }
+        let dry_run = match (req.method(), req.uri().path()) {
+            (&Method::POST, "/purge") => false,
+            (&Method::POST, "/count") => true,
+            _ => return Err(Error::new(ErrorKind::NoRoute).into()),
+        };
         let selection: Selection = serde_json::from_slice(req.body())
             .map_err(|error| FieldError::new("", error.to_string()))?;
         selection.check()?;
         // This node comes first, so that it is purged even without a majority.
         let (stores, own) = (self.stores.clone(), selection.clone());
-        let purged = tokio::task::spawn_blocking(move || stores.purge(&own)).await?;
-        self.records
-            .put(&format!("{}-{}", self.own, unique()), selection, Some(KEPT))
-            .await?;
+        let work = if dry_run {
+            Stores::count
+        } else {
+            Stores::purge
+        };
+        let purged = tokio::task::spawn_blocking(move || work(&stores, &own)).await?;
+        if !dry_run {
+            let id = format!("{}-{}", self.own, unique());
+            self.records.put(&id, selection, Some(KEPT)).await?;
+        }
         Ok((
             [(header::CONTENT_TYPE, "application/json")],
             serde_json::json!({ "purged": purged }).to_string(),

@@ -29,6 +29,13 @@ pub(crate) struct Variants {
     weight: u64,
 }
 
+impl Variants {
+    fn count(&self, selection: &Selection) -> usize {
+        let all = self.entries.iter();
+        all.filter(|entry| selection.matches(entry)).count()
+    }
+}
+
 #[derive(Clone)]
 struct ByMemory;
 
@@ -196,6 +203,12 @@ impl Store {
         }
     }
 
+    /// The number of responses that a purge would remove.
+    pub(crate) fn count(&self, selection: &Selection) -> usize {
+        let all = self.urls.iter();
+        all.map(|(_, variants)| variants.count(selection)).sum()
+    }
+
     /// Returns the number of removed responses. It reads all entries, and holds no lock for long.
     pub(crate) fn purge(&self, selection: &Selection) -> usize {
         let _turn = self.ended.0.lock();
@@ -206,11 +219,7 @@ impl Store {
         drop(recent);
         let mut purged = 0;
         for (url, variants) in self.urls.iter() {
-            let count = variants
-                .entries
-                .iter()
-                .filter(|entry| selection.matches(entry))
-                .count();
+            let count = variants.count(selection);
             if count > 0 {
                 self.update(url, None, |entry| !selection.matches(entry));
             }

@@ -22,10 +22,13 @@ async fn bundles_are_applied_atomically() {
             {"op": "create", "kind": "route", "key": "default/two"},
         ]})
     };
-    assert_eq!(
-        apply("?dry_run=true", more.clone()).await.json(),
-        created(1)
-    );
+    let mut tried = apply("?dry_run=true", more.clone()).await.json();
+    for change in tried["changes"].as_array_mut().unwrap() {
+        let fields = change.as_object_mut().unwrap();
+        assert_eq!(fields.remove("before"), Some(Value::Null));
+        assert_eq!(fields.remove("after").unwrap()["name"], "two");
+    }
+    assert_eq!(tried, created(1));
     problem(
         &gateway
             .admin("GET", "/api/v1/service/default/two", None)
@@ -421,7 +424,7 @@ async fn rejects_invalid_dry_run_parameters() {
     assert_eq!(call("PUT", namespace, json!({})).await.status, 201);
     let back = json!({"to": 1});
     let tried = call("POST", "/api/v1/rollback?dry_run=true", back.clone()).await;
-    let changes = json!([{"op": "delete", "kind": "namespace", "key": "shop"}]);
+    let changes = json!([{"op": "delete", "kind": "namespace", "key": "shop", "before": {"name": "shop"}, "after": null}]);
     assert_eq!(tried.json(), json!({"revision": 2, "changes": changes}));
     let misspelt = call("POST", "/api/v1/rollback?dryrun=true", back).await;
     problem(&misspelt, 400, "malformed");
@@ -433,7 +436,7 @@ async fn rejects_invalid_dry_run_parameters() {
     ] {
         let tried = call(
             method,
-            &format!("{path}?dry_run=true"),
+            &format!("{path}?dry_run=yes"),
             json!({"tags": ["x"]}),
         )
         .await;

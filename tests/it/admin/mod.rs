@@ -113,10 +113,8 @@ async fn resources_can_be_created_read_replaced_patched_and_deleted() {
     let call = async |method: &str, body: Option<Value>| gateway.admin(method, path, body).await;
     problem(&call("GET", None).await, 404, "not_found");
     let created = call("PUT", Some(json!({"urls": ["http://a"], "tags": ["x"]}))).await;
-    assert_eq!(
-        (created.status, created.header("etag")),
-        (201, Some("\"2\""))
-    );
+    assert_eq!(created.status, 201);
+    assert!(created.header("etag").unwrap().starts_with("\"2-"));
     let stored = created.json();
     assert_eq!(
         (&stored["namespace"], &stored["name"], &stored["revision"]),
@@ -185,10 +183,8 @@ async fn conditions_refer_to_the_revision_of_the_resource() {
         "precondition_failed",
     );
     let changed = ask("PUT", ("If-Match", "\"1\"")).await;
-    assert_eq!(
-        (changed.status, changed.header("etag")),
-        (200, Some("\"2\""))
-    );
+    assert_eq!(changed.status, 200);
+    assert!(changed.header("etag").unwrap().starts_with("\"2-"));
     problem(
         &ask("PUT", ("If-Match", "\"1\"")).await,
         412,

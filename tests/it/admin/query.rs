@@ -28,17 +28,17 @@ async fn consistent_is_never_ignored() {
 async fn no_spelling_of_dry_run_changes_anything() {
     let gateway = gateway();
     let shop = "/api/v1/namespace/shop";
-    for (query, of_apply) in [
-        ("dry_run=True", 200),
-        ("dry_run=1", 200),
-        ("dry_run", 400),
-        ("dry-run=true", 400),
-        ("dryRun=true", 400),
-        ("dry_run=true&other=1", 400),
+    for (query, of_put, of_apply) in [
+        ("dry_run=True", 200, 200),
+        ("dry_run=1", 200, 200),
+        ("dry_run", 400, 400),
+        ("dry-run=true", 400, 400),
+        ("dryRun=true", 400, 400),
+        ("dry_run=true&other=1", 200, 400),
     ] {
         let (put, apply) = (format!("{shop}?{query}"), format!("/api/v1/apply?{query}"));
         let answer = gateway.admin("PUT", &put, Some(json!({}))).await;
-        problem(&answer, 400, "malformed");
+        assert_eq!(answer.status, of_put, "{query}");
         let bundle = json!({"namespaces": [{"name": "shop"}]});
         let answer = gateway.admin("POST", &apply, Some(bundle)).await;
         assert_eq!(answer.status, of_apply, "{query}");

@@ -55,7 +55,7 @@ async fn the_first_write_of_namespace_default_creates_it() {
     let gateway = TestGateway::start(json!({}));
     let path = format!("/api/v1/{DEFAULT}");
     let put = call(gateway.admin_addr(), "PUT", &path, &only_new, body()).await;
-    assert_eq!((put.status, put.header("etag")), (201, Some("\"1\"")));
+    assert_eq!((put.status, &put.json()["revision"]), (201, &json!(1)));
     let put = call(gateway.admin_addr(), "PUT", &path, &only_new, body()).await;
     assert_eq!(put.status, 412);
 

@@ -49,7 +49,7 @@ fn errors(answer: &Reply) -> Vec<(String, String)> {
 async fn modules_are_normal_resources() {
     let gateway = TestGateway::start(bundle());
     let stored = gateway.admin("GET", MODULE, None).await;
-    assert_eq!(stored.header("etag"), Some("\"1\""));
+    assert!(stored.header("etag").unwrap().starts_with("\"1-"));
     assert_eq!(stored.json()["source"], HANDLER);
     let back = gateway.admin("PUT", MODULE, Some(stored.json())).await;
     assert_eq!((back.status, back.json()), (200, stored.json()));

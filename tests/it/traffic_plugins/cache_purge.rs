@@ -29,11 +29,15 @@ async fn a_purge_removes_what_it_names() {
         ("default/all?path=/shop/*", [true, true, true, false]),
         ("default/all", [true; 4]),
     ] {
+        let separator = if place.contains('?') { '&' } else { '?' };
+        let dry_run = format!("/api/v1/cache/{place}{separator}dry_run=true&message=why");
+        let counted = site.gateway.admin("DELETE", &dry_run, None).await.json();
         let purged = site
             .gateway
             .admin("DELETE", &format!("/api/v1/cache/{place}"), None)
             .await
             .json();
+        assert_eq!(counted, purged, "{place}");
         if !place.ends_with("none") {
             assert_eq!(
                 purged,

@@ -35,6 +35,11 @@ async fn purge(call: Call<PurgeQuery>, key: Key) -> Answer {
     );
     let purge = serde_json::json!({"namespace": namespace, "route": route, "path": call.query.path, "tag": call.query.tag});
     let mut req = Request::new(purge.to_string().into());
-    (*req.method_mut(), *req.uri_mut()) = (Method::POST, Uri::from_static("/purge"));
+    let path = if call.query.dry_run {
+        "/count"
+    } else {
+        "/purge"
+    };
+    (*req.method_mut(), *req.uri_mut()) = (Method::POST, Uri::from_static(path));
     plugins::run("cache", handler, req).await
 }

@@ -1,11 +1,11 @@
 //! Adds and removes single credentials of a consumer, so that callers do not need to know the others.
 
-use crate::admin::auth::author;
-use crate::admin::blocking::off_the_runtime;
-use crate::admin::call::{Answer, Call, json_response};
-use crate::admin::messages::{CREDENTIAL_TYPES, CredentialQuery, Page, StoredCredential};
+use crate::admin::blocking::{commit, off_the_runtime};
+use crate::admin::call::{Answer, Call, dry_run_response, json_response};
+use crate::admin::messages::{
+    CREDENTIAL_TYPES, CredentialQuery, Page, StoredCredential, WriteQuery,
+};
 use crate::admin::problem::Refusal;
-use crate::config::Diagnostic;
 use crate::control::{Applied, ChangeSet, Control, Options, Rejection};
 use crate::resource::{Consumer, Key, Kind, Spec, State, rfc3339};
 use axum::response::IntoResponse;
@@ -33,7 +33,7 @@ pub(super) async fn list(call: Call) -> Answer<Page<StoredCredential>> {
     })
 }
 
-pub(super) async fn add(call: Call) -> Answer {
+pub(super) async fn add(call: Call<WriteQuery>) -> Answer {
     let wanted = Consumer::read_wanted(&call.node()?).map_err(Refusal::invalid)?;
     let now = OffsetDateTime::now_utc();
     if wanted.expires_at.is_some_and(|at| at <= now) {
@@ -47,26 +47,26 @@ pub(super) async fn add(call: Call) -> Answer {
             (Credential::Key(key.clone()), Some(key))
         }
     };
-    let (control, key, author) = (call.control(), consumer_key(&call), author());
-    let mut item = off_the_runtime(move || {
-        // Before the attempts, because hashing is slow.
-        let credential = hashed(credential)?;
-        let id = credential.id();
-        let applied = change(&control, &key, &author, |consumer, _| {
-            consumer.add_credential(credential.clone(), wanted.expires_at);
-            Ok(Options::default())
-        })?;
-        let all = shown(&control, &applied.state, &key)?;
-        let added = all
-            .into_iter()
-            .find(|item| item.id == id.text && item.r#type == id.kind);
-        added.ok_or_else(|| {
-            Refusal::not_found(format!(
-                "another request has removed the credential of {key}"
-            ))
-        })
+    // Before the attempts, because hashing is slow.
+    let credential = off_the_runtime(move || hashed(credential)).await?;
+    let WriteQuery { dry_run, message } = &call.query;
+    let applied = change(&call, *dry_run, message.as_deref(), |consumer, _| {
+        consumer.add_credential(credential.clone(), wanted.expires_at);
+        Ok(Options::default())
     })
     .await?;
+    // A generated key is left out, because it would never work.
+    if *dry_run {
+        return Ok(dry_run_response(&applied));
+    }
+    let (key, id) = (consumer_key(&call), credential.id());
+    let mut all = shown(&call.control(), &applied.state, &key)?.into_iter();
+    let added = all.find(|item| item.id == id.text && item.r#type == id.kind);
+    let mut item = added.ok_or_else(|| {
+        Refusal::not_found(format!(
+            "another request has removed the credential of {key}"
+        ))
+    })?;
     item.key = made;
     Ok((StatusCode::CREATED, json_response(&item)).into_response())
 }
@@ -83,19 +83,20 @@ pub(super) async fn remove(call: Call<CredentialQuery>) -> Answer {
         );
         return Err(Refusal::malformed(detail));
     }
-    let (control, key, author) = (call.control(), consumer_key(&call), author());
-    off_the_runtime(move || {
-        change(&control, &key, &author, |consumer, state| {
-            let credential = one_of(consumer, &id, kind.as_deref())?;
-            consumer.remove_credential(&credential.id());
-            Ok(Options {
-                revoked: vec![consumer.revocation(&credential, &|text| state.digest(text))],
-                ..Options::default()
-            })
+    let (dry_run, message) = (call.query.dry_run, call.query.message.as_deref());
+    let applied = change(&call, dry_run, message, |consumer, state| {
+        let credential = one_of(consumer, &id, kind.as_deref())?;
+        consumer.remove_credential(&credential.id());
+        Ok(Options {
+            revoked: vec![consumer.revocation(&credential, &|text| state.digest(text))],
+            ..Options::default()
         })
     })
     .await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    Ok(match dry_run {
+        true => dry_run_response(&applied),
+        false => StatusCode::NO_CONTENT.into_response(),
+    })
 }
 
 /// Finds the credential with an id.
@@ -123,52 +124,42 @@ fn one_of(consumer: &Consumer, id: &str, kind: Option<&str>) -> Result<Credentia
 }
 
 /// Changes a consumer. If another writer changes it at the same time, `edit` is applied again, so no change is lost.
-fn change(
-    control: &Control,
-    key: &Key,
-    author: &str,
+async fn change<Q>(
+    call: &Call<Q>,
+    dry_run: bool,
+    message: Option<&str>,
     edit: impl Fn(&mut Consumer, &State) -> Result<Options, Refusal>,
 ) -> Result<Applied, Refusal> {
+    let (key, message) = (consumer_key(call), call.message(message)?);
     let mut tries = 1;
     loop {
-        let state = control.committed();
-        let Some((stored, Spec::Consumer(consumer))) = state.get(key).map(|s| (s, &s.spec)) else {
-            return Err(Rejection::NotFound(key.clone()).into());
+        let state = call.control().committed();
+        let Some((stored, Spec::Consumer(consumer))) = state.get(&key).map(|s| (s, &s.spec)) else {
+            return Err(Rejection::NotFound(key).into());
         };
         let mut consumer = consumer.clone();
         let options = Options {
+            dry_run,
             if_match: Some(stored.revision),
             ..edit(&mut consumer, &state)?
         };
         let change = ChangeSet {
-            author: author.to_owned(),
+            message: message.clone(),
             ..ChangeSet::put(Spec::Consumer(consumer))
         };
-        match control.apply(change, &options) {
-            Err(Rejection::Precondition(_)) if tries < TRIES => tries += 1,
-            Err(rejection) => return Err(about_one(rejection).into()),
-            Ok(applied) => return Ok(applied),
+        match commit(&call.shared, change, options).await {
+            Err(refusal) if refusal.is_precondition() && tries < TRIES => tries += 1,
+            done => return done.map_err(|refusal| refusal.with_pointers(within_entry)),
         }
     }
 }
 
-/// Makes the pointers of errors relative to the entry of `credentials`, which is all that the request contains.
-fn about_one(rejection: Rejection) -> Rejection {
-    let within = |mut found: Vec<Diagnostic>| {
-        for one in &mut found {
-            if let Some(rest) = one.pointer.strip_prefix("/credentials/") {
-                one.pointer = rest
-                    .trim_start_matches(|c: char| c.is_ascii_digit())
-                    .to_owned();
-            }
-        }
-        found
-    };
-    match rejection {
-        Rejection::Invalid(found) => Rejection::Invalid(within(found)),
-        Rejection::Conflict(found) => Rejection::Conflict(within(found)),
-        other => other,
-    }
+/// Makes a pointer relative to the entry of `credentials`, which is all that the request contains.
+fn within_entry(pointer: &str) -> &str {
+    let rest = pointer.strip_prefix("/credentials/");
+    rest.map_or(pointer, |rest| {
+        rest.trim_start_matches(|c: char| c.is_ascii_digit())
+    })
 }
 
 /// The credentials of a consumer, without their secrets.

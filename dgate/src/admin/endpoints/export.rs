@@ -1,6 +1,7 @@
-//! Exports the whole state as a bundle without sensitive fields, for everybody with read access. [`Contents`] reads the
+//! Exports the namespaces that the caller can see, as a bundle without sensitive fields. [`Contents`] reads the
 //! documents in pages, also for a [backup](super::backup), so that a large response needs little memory.
 
+use super::lists::{documents_in, is_among, namespaces};
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{ExportFormat, ExportQuery, MAX_LIMIT};
@@ -15,13 +16,14 @@ use dgate_core::BoxError;
 use futures_util::stream;
 use http::header;
 use serde_json::{Map, Value, json};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::iter::once;
 use std::sync::Arc;
 
 pub(super) async fn export(call: Call<ExportQuery>) -> Answer {
     let (control, query) = (call.control(), call.query);
     let format = query.format.unwrap_or(ExportFormat::Json);
+    let namespaces = namespaces(query.namespace.clone());
     let read = move || -> Result<Body, Refusal> {
         if let Some(name) = &query.namespace
             && control.state().get(&Key::namespace(name)).is_none()
@@ -29,7 +31,7 @@ pub(super) async fn export(call: Call<ExportQuery>) -> Answer {
             let detail = format!("namespace `{name}` does not exist");
             return Err(Refusal::not_found(detail));
         }
-        let mut contents = Contents::new(control, query.namespace, Spec::to_json);
+        let mut contents = Contents::new(control, namespaces, Spec::to_json);
         let small = contents.fits_in(PAGE_BYTES)?;
         Ok(match (format, small) {
             (ExportFormat::Json, true) => contents.bundle()?.to_string().into(),
@@ -61,14 +63,14 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static>(
     }))
 }
 
-/// All resources and documents, or those of one namespace. As an iterator, it returns the documents in pages that are
+/// All resources and documents, or those of some namespaces. As an iterator, it returns the documents in pages that are
 /// not empty.
 pub(super) struct Contents {
     /// The bundle without documents.
     pub(super) resources: Value,
     control: Arc<Control>,
     state: Arc<resource::State>,
-    namespace: Option<String>,
+    namespaces: Option<BTreeSet<String>>,
     /// Whether the records of plugins are among the documents.
     pub(super) has_records: bool,
     /// The pages that were read in advance.
@@ -80,13 +82,13 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn new(
         control: Arc<Control>,
-        namespace: Option<String>,
+        namespaces: Option<BTreeSet<String>>,
         written: fn(&Spec) -> Value,
     ) -> Self {
         let state = control.state();
         let mut bundle = Map::new();
         for (key, stored) in state.all() {
-            if namespace.as_ref().is_none_or(|n| key.namespace == *n)
+            if is_among(key, namespaces.as_ref())
                 && let Value::Array(items) = bundle.entry(key.kind.plural()).or_insert(json!([]))
             {
                 items.push(written(&stored.spec));
@@ -96,7 +98,7 @@ impl Contents {
             resources: bundle.into(),
             control,
             state,
-            namespace,
+            namespaces,
             has_records: false,
             read: VecDeque::new(),
             after: None,
@@ -118,12 +120,15 @@ impl Contents {
 
     fn page(&mut self) -> Result<Option<Vec<StoredDocument>>, LedgerError> {
         while !self.ended {
-            let mut page = self.control.ledger().documents(&DocumentQuery {
-                namespace: self.namespace.as_deref(),
-                after: self.after.clone(),
-                limit: MAX_LIMIT,
-                ..DocumentQuery::default()
-            })?;
+            let mut page = documents_in(
+                self.control.ledger(),
+                self.namespaces.as_ref(),
+                &DocumentQuery {
+                    after: self.after.clone(),
+                    limit: MAX_LIMIT,
+                    ..DocumentQuery::default()
+                },
+            )?;
             (self.ended, self.after) = (page.next.is_none(), page.next);
             // Skips documents whose collection was created after the state was read.
             page.items.retain(|StoredDocument { key, .. }| {

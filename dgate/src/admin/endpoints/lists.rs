@@ -2,13 +2,15 @@
 
 use super::resources::kind;
 use crate::admin::Shared;
+use crate::admin::auth::caller;
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call, raw_page};
 use crate::admin::messages::{ListQuery, page_size};
 use crate::admin::problem::Refusal;
-use crate::control::{DocumentPage, DocumentQuery, PAGE_BYTES};
+use crate::control::{DocumentPage, DocumentQuery, Ledger, LedgerError, PAGE_BYTES};
 use crate::ledger::PLUGIN_RECORDS;
 use crate::resource::{Key, Kind};
+use std::collections::BTreeSet;
 
 pub(super) async fn list(call: Call<ListQuery>) -> Answer {
     let kind = kind(call.parameter("kind"))?;
@@ -32,10 +34,12 @@ pub(super) async fn list(call: Call<ListQuery>) -> Answer {
         let detail = "collection is only valid for documents";
         return Err(Refusal::malformed(detail));
     }
+    let namespaces = namespaces(query.namespace.clone());
     let page = move || -> Answer {
         let found = state
             .of_kind(kind)
-            .filter(|(key, _)| query.namespace.as_ref().is_none_or(|n| key.namespace == *n))
+            .filter(|(key, _)| is_among(key, namespaces.as_ref()))
+            .filter(|(_, stored)| owner(&query).is_none_or(|owner| stored.owner() == owner))
             .filter(|(_, stored)| {
                 query
                     .tag
@@ -57,6 +61,66 @@ pub(super) async fn list(call: Call<ListQuery>) -> Answer {
     off_the_runtime(page).await
 }
 
+/// The wanted owner, if the query has one. `Some(None)` stands for nobody.
+fn owner(query: &ListQuery) -> Option<Option<&str>> {
+    let name = query.owner.as_deref()?;
+    Some((name != "none").then_some(name))
+}
+
+/// The namespaces that a read shows: the requested one, or all that the caller can see. `None` stands for all.
+pub(super) fn namespaces(requested: Option<String>) -> Option<BTreeSet<String>> {
+    let caller = caller();
+    match requested {
+        Some(name) => Some(
+            Some(name)
+                .into_iter()
+                .filter(|name| caller.sees_namespace(name))
+                .collect(),
+        ),
+        None => caller.visible(),
+    }
+}
+
+/// Whether a resource is in one of these [`namespaces`].
+pub(super) fn is_among(key: &Key, namespaces: Option<&BTreeSet<String>>) -> bool {
+    namespaces.is_none_or(|all| all.contains(&key.namespace))
+}
+
+/// Reads a page of documents in these [`namespaces`]. It reads nothing of others, so the cursor does not name them.
+pub(super) fn documents_in(
+    ledger: &Ledger,
+    namespaces: Option<&BTreeSet<String>>,
+    query: &DocumentQuery<'_>,
+) -> Result<DocumentPage, LedgerError> {
+    let Some(namespaces) = namespaces else {
+        return ledger.documents(query);
+    };
+    let first = query.after.as_ref().map_or("", |after| &after.namespace);
+    let mut page = DocumentPage::default();
+    for namespace in namespaces.iter().filter(|name| name.as_str() >= first) {
+        let bytes: usize = page.items.iter().map(|stored| stored.data.len()).sum();
+        let is_full = page.items.len() == query.limit || bytes > PAGE_BYTES;
+        let mut more = ledger.documents(&DocumentQuery {
+            namespace: Some(namespace),
+            // A full page only needs to know whether another one follows.
+            limit: if is_full {
+                1
+            } else {
+                query.limit - page.items.len()
+            },
+            ..query.clone()
+        })?;
+        if !is_full {
+            page.items.append(&mut more.items);
+        }
+        if more.next.is_some() || !more.items.is_empty() {
+            page.next = page.items.last().map(|last| last.key.clone());
+            break;
+        }
+    }
+    Ok(page)
+}
+
 /// A page of documents.
 async fn documents(shared: &Shared, query: ListQuery, after: Option<Key>, limit: usize) -> Answer {
     if query.collection.is_some() && query.namespace.is_none() {
@@ -65,19 +129,24 @@ async fn documents(shared: &Shared, query: ListQuery, after: Option<Key>, limit:
     }
     let control = shared.gateway.control().clone();
     let revision = control.state().revision();
+    let namespaces = namespaces(query.namespace.clone());
     let page = move || -> Answer {
         let found = match query.tag {
             // Documents have no tags.
             Some(_) => DocumentPage::default(),
-            None => control.ledger().documents(&DocumentQuery {
-                namespace: query.namespace.as_deref(),
-                collection: query.collection.as_deref(),
-                after,
-                limit,
-                // The records of plugins are listed only for their own namespace.
-                except: query.namespace.is_none().then_some(PLUGIN_RECORDS),
-                ..DocumentQuery::default()
-            })?,
+            None => documents_in(
+                control.ledger(),
+                namespaces.as_ref(),
+                &DocumentQuery {
+                    owner: owner(&query),
+                    collection: query.collection.as_deref(),
+                    after,
+                    limit,
+                    // The records of plugins are listed only for their own namespace.
+                    except: query.namespace.is_none().then_some(PLUGIN_RECORDS),
+                    ..DocumentQuery::default()
+                },
+            )?,
         };
         let items = found.items.iter();
         let items: Vec<_> = items.map(|stored| stored.to_json().to_string()).collect();

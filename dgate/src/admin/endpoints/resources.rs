@@ -2,8 +2,9 @@
 
 use crate::admin::Shared;
 use crate::admin::blocking::commit;
-use crate::admin::call::{Answer, Call, IfMatch};
-use crate::admin::messages::DeleteQuery;
+use crate::admin::call::{Answer, Call, dry_run_response};
+use crate::admin::etag::{IfMatch, Tags};
+use crate::admin::messages::{DeleteQuery, WriteQuery};
 use crate::admin::problem::Refusal;
 use crate::config::Node;
 use crate::control::{Applied, ChangeSet, Options, StoredDocument};
@@ -11,7 +12,6 @@ use crate::resource::{Key, Kind, Spec, State, Stored};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
-use percent_encoding::percent_decode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,6 @@ const PATCH_TRIES: usize = 16;
 
 /// How long the response to a deletion waits until the deleted documents have left the storage.
 const REMOVAL: Duration = Duration::from_secs(20);
-
-/// Maximum number of characters in the comment for a revision.
-const MESSAGE: usize = 4096;
 
 const DOCUMENT_ADDRESS: &str = "the path of a document is /document/NAMESPACE/COLLECTION/ID";
 
@@ -111,13 +108,13 @@ impl Found {
         }
     }
 
-    fn shown(&self, status: StatusCode, applied: &Applied) -> Response {
+    fn shown(&self, status: StatusCode, applied: &Applied, tags: &Tags) -> Response {
         let mut json = match self {
             Self::Resource(stored) => stored.to_json(),
             Self::Document(document) => document.to_json(),
         };
         applied.add_warnings(&mut json);
-        let etag = format!("\"{}\"", self.tag());
+        let etag = tags.header(self.tag());
         (status, [(header::ETAG, etag)], Json(json)).into_response()
     }
 }
@@ -126,16 +123,26 @@ pub(super) async fn get(call: Call) -> Answer {
     let key = key(&call.path)?;
     let found = Found::in_state(&call.shared, &key, &call.control().state())?;
     let found = found.ok_or_else(|| absent(&key))?;
-    Ok(found.shown(StatusCode::OK, &Applied::default()))
+    let tags = Tags::of(&call.control());
+    let response = match tags.is_known(found.tag(), &call.head.headers) {
+        true => {
+            let etag = [(header::ETAG, tags.header(found.tag()))];
+            (StatusCode::NOT_MODIFIED, etag).into_response()
+        }
+        false => found.shown(StatusCode::OK, &Applied::default(), &tags),
+    };
+    // A recreated document and a new storage repeat tags, so caches must not validate with them on their own.
+    Ok(([(header::CACHE_CONTROL, "no-store")], response).into_response())
 }
 
+/// The options for `If-Match` and `If-None-Match` of a write.
 pub(super) fn conditions(
     shared: &Shared,
     key: &Key,
     headers: &HeaderMap,
 ) -> Result<Options, Refusal> {
     let mut options = Options::default();
-    match IfMatch::read(headers)? {
+    match Tags::of(shared.gateway.control()).if_match(headers)? {
         None => {}
         Some(IfMatch::Any) => options.if_exists = true,
         Some(IfMatch::OneOf(tags)) => {
@@ -143,9 +150,11 @@ pub(super) fn conditions(
             let current = found.map(|found| found.tag());
             // The current tag must still be valid when the change is committed.
             let wanted = current.filter(|current| tags.contains(current));
-            let wanted = wanted
-                .or(tags.first().copied())
-                .ok_or_else(|| Refusal::precondition("If-Match contains no ETag of this API"));
+            let wanted = wanted.or(tags.first().copied()).ok_or_else(|| {
+                Refusal::precondition(format!(
+                    "If-Match contains no ETag of this gateway, or one from before its restart: read {key} again"
+                ))
+            });
             options.if_match = Some(wanted?);
         }
     }
@@ -158,19 +167,7 @@ pub(super) fn conditions(
     Ok(options)
 }
 
-/// The comment for the revision. It is in a header, because these endpoints reject the parameter `message` of `apply`.
-fn message(headers: &HeaderMap) -> Result<String, Refusal> {
-    let value = headers.get("x-dgate-message");
-    let text = percent_decode(value.map_or(&[][..], |value| value.as_bytes())).decode_utf8();
-    let text = text.ok().filter(|text| text.chars().count() <= MESSAGE);
-    text.map(Into::into).ok_or_else(|| {
-        Refusal::malformed(format!(
-            "X-DGate-Message must be percent-encoded UTF-8 with at most {MESSAGE} characters"
-        ))
-    })
-}
-
-async fn write(call: &Call, key: Key, spec: Spec, options: Options) -> Answer {
+async fn write(call: &Call<WriteQuery>, key: Key, spec: Spec, options: Options) -> Answer {
     if let Spec::Document(document) = &spec
         && document
             .expires_at
@@ -182,10 +179,14 @@ async fn write(call: &Call, key: Key, spec: Spec, options: Options) -> Answer {
     // A patch always changes an existing resource.
     let patched = options.if_match.is_some();
     let change = ChangeSet {
-        message: message(&call.head.headers)?,
+        message: call.message(call.query.message.as_deref())?,
         ..ChangeSet::put(spec)
     };
-    let applied = commit(&call.shared, change, options).await?;
+    let dry_run = call.query.dry_run;
+    let applied = commit(&call.shared, change, Options { dry_run, ..options }).await?;
+    if dry_run {
+        return Ok(dry_run_response(&applied));
+    }
     let created = !patched && applied.changes.iter().any(|c| c.op == "create");
     // The response contains the resource as written by this request, even if others have changed it since. The `ETag`
     // must belong to the resource that the client sees.
@@ -195,10 +196,10 @@ async fn write(call: &Call, key: Key, spec: Spec, options: Options) -> Answer {
     } else {
         StatusCode::OK
     };
-    Ok(found.shown(status, &applied))
+    Ok(found.shown(status, &applied, &Tags::of(&call.control())))
 }
 
-pub(super) async fn put(call: Call) -> Answer {
+pub(super) async fn put(call: Call<WriteQuery>) -> Answer {
     let (shared, key) = (&call.shared, key(&call.path)?);
     let options = conditions(shared, &key, &call.head.headers)?;
     let spec = Spec::read_at(&key, &call.node()?).map_err(Refusal::invalid)?;
@@ -225,7 +226,7 @@ fn merge(target: &mut Value, patch: Value) {
     }
 }
 
-pub(super) async fn patch(call: Call) -> Answer {
+pub(super) async fn patch(call: Call<WriteQuery>) -> Answer {
     let (shared, key) = (&call.shared, key(&call.path)?);
     let options = conditions(shared, &key, &call.head.headers)?;
     let patch = call.node()?.to_json();
@@ -266,13 +267,18 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> Answer {
     let (shared, key) = (&call.shared, key(&call.path)?);
     let options = Options {
         cascade: call.query.cascade,
+        dry_run: call.query.dry_run,
         ..conditions(shared, &key, &call.head.headers)?
     };
     let change = ChangeSet {
-        message: message(&call.head.headers)?,
+        message: call.message(call.query.message.as_deref())?,
         ..ChangeSet::delete(key)
     };
-    if commit(shared, change, options).await?.unlisted {
+    let applied = commit(shared, change, options).await?;
+    if call.query.dry_run {
+        return Ok(dry_run_response(&applied));
+    }
+    if applied.unlisted {
         let ledger = shared.gateway.control().ledger().clone();
         // The change is made, whatever happens here.
         let _ = tokio::task::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;

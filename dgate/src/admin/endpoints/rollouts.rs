@@ -1,13 +1,13 @@
 //! The endpoints for rollouts: start, apply, list, read and steer.
 
-use crate::admin::auth::author;
-use crate::admin::blocking::{caught_up, change_by, off_the_runtime};
-use crate::admin::call::{Answer, Call, raw_page};
-use crate::admin::messages::{PruneQuery, RolloutsQuery, StepQuery, page_size};
+use crate::admin::auth::{Caller, author, caller};
+use crate::admin::blocking::{caught_up, change_by, commit, off_the_runtime, veiled};
+use crate::admin::call::{Answer, Call, dry_run_response, raw_page};
+use crate::admin::messages::{PruneQuery, RolloutsQuery, StepQuery, WriteQuery, page_size};
 use crate::admin::problem::Refusal;
 use crate::config::{Diagnostic, Node, Span, Value, typed};
 use crate::control::pipeline::{Files, Outcome};
-use crate::control::{AllFigures, ChangeSet, Control, Rejection};
+use crate::control::{AllFigures, ChangeSet, Control, Options, Rejection};
 use crate::ledger::rollouts::Action;
 use crate::resource::rollout::{Rollout, Settings};
 use crate::resource::{Bundle, Key, Kind, read_bundle};
@@ -18,16 +18,33 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) async fn start(call: Call) -> Answer {
-    let (settings, bundle) = read(call.node()?).map_err(Refusal::invalid)?;
+pub(super) async fn start(call: Call<WriteQuery>) -> Answer {
+    let (mut settings, bundle) = read(call.node()?).map_err(Refusal::invalid)?;
+    if settings.message.is_empty() {
+        settings.message = call.message(call.query.message.as_deref())?;
+    }
+    let home = Key::namespace(&settings.namespace);
+    caller().require_sight(&home)?;
+    let bundle = permitted(&call, bundle).await?;
     let change = ChangeSet {
         author: author(),
         ..ChangeSet::bundle(bundle)
     };
+    let options = Options {
+        dry_run: call.query.dry_run,
+        scope: caller().scope(),
+        ..Options::default()
+    };
+    let tried = options.dry_run.then(|| (change.clone(), options.clone()));
     let applied = change_by(&call.shared, |control| {
-        control.start_rollout(change, settings)
+        control.start_rollout(change, settings, options)
     })
     .await?;
+    // A start changes no resource, so its dry run shows what the completed rollout would change.
+    if let Some((change, options)) = tried {
+        let completed = commit(&call.shared, change, options).await?;
+        return Ok(dry_run_response(&completed));
+    }
     let started = applied.state.rollouts().last_key_value();
     let (id, rollout) = started.ok_or(Rejection::Unconfirmed)?;
     let mut json = AllFigures::default().report(rollout);
@@ -38,10 +55,12 @@ pub(super) async fn start(call: Call) -> Answer {
 
 pub(super) async fn apply(call: Call<PruneQuery>) -> Answer {
     let (settings, bundle) = read(call.node()?).map_err(Refusal::invalid)?;
+    let bundle = permitted(&call, bundle).await?;
     let files = Files {
         bundle,
         settings,
         prune: call.query.prune,
+        scope: caller().scope(),
         author: author(),
     };
     let control = call.control();
@@ -51,13 +70,26 @@ pub(super) async fn apply(call: Call<PruneQuery>) -> Answer {
         Ok::<_, Refusal>((result, outcome, control.figures()))
     };
     let (result, outcome, figures) = off_the_runtime(work).await?;
-    result.map_err(|error| Refusal::from(error).after(outcome.effects()))?;
+    let applied = veiled(&caller(), result.map(|()| outcome.applied.clone()));
+    let applied = applied.map_err(|error| Refusal::from(error).after(outcome.effects()))?;
     let report = |rollout: &Arc<Rollout>| figures.report(rollout);
-    let mut json = outcome.applied.to_json();
+    let mut json = applied.to_json();
     json["rollouts"] = outcome.rollouts.values().map(report).collect();
     json["started"] = json!(outcome.started);
     json["aborted"] = outcome.aborted.iter().map(report).collect();
     Ok(Json(json).into_response())
+}
+
+/// Refuses a bundle with a resource of another team, and the dry run of a reader that could reveal a secret.
+async fn permitted<Q>(call: &Call<Q>, bundle: Bundle) -> Answer<Bundle> {
+    let (caller, state) = (caller(), call.control().state());
+    off_the_runtime(move || {
+        let mut specs = bundle.iter().map(|(spec, _)| spec);
+        caller.keep_secrets(specs.clone(), &state)?;
+        specs.try_for_each(|spec| caller.require_sight(&spec.key()))?;
+        Answer::Ok(bundle)
+    })
+    .await
 }
 
 /// Reads the body of a new rollout, and reports all its errors.
@@ -123,7 +155,8 @@ pub(super) async fn list(call: Call<RolloutsQuery>) -> Answer {
         .rollouts()
         .range(..query.cursor.unwrap_or(u64::MAX))
         .rev();
-    let namespace = query.namespace.as_ref();
+    let (namespace, caller) = (query.namespace.as_ref(), caller());
+    let older = older.filter(|(_, r)| caller.sees_namespace(&r.settings.namespace));
     let mut all = older.filter(|(_, r)| namespace.is_none_or(|name| *name == r.settings.namespace));
     let page: Vec<_> = all.by_ref().take(page_size(query.limit)).collect();
     let next = all.next().and(page.last()).map(|(id, _)| id.to_string());
@@ -134,19 +167,19 @@ pub(super) async fn list(call: Call<RolloutsQuery>) -> Answer {
 }
 
 pub(super) async fn get(call: Call) -> Answer {
-    let (control, id) = (call.control(), id(&call)?);
+    let (control, id, caller) = (call.control(), id(&call)?, caller());
     let read = move || {
         let figures = control.figures();
-        find(&control, id).map(|rollout| figures.report(&rollout))
+        find(&control, &caller, id).map(|rollout| figures.report(&rollout))
     };
     Ok(Json(off_the_runtime(read).await?).into_response())
 }
 
 /// The resources of a rollout in both versions, without sensitive fields.
 pub(super) async fn changes(call: Call) -> Answer {
-    let (control, id) = (call.control(), id(&call)?);
+    let (control, id, caller) = (call.control(), id(&call)?, caller());
     let read = move || -> Answer<serde_json::Value> {
-        let (rollout, live) = (find(&control, id)?, control.state());
+        let (rollout, live) = (find(&control, &caller, id)?, control.state());
         if !rollout.is_active() {
             let detail = format!("rollout {id} has ended, and its candidate is no longer stored");
             return Err(Refusal::conflict("rollout_ended", detail));
@@ -172,23 +205,27 @@ pub(super) async fn next(call: Call<StepQuery>) -> Answer {
         step: call.query.step.unwrap_or(current),
         baseline: None,
     };
-    steer(call, action).await
+    let query = WriteQuery {
+        dry_run: call.query.dry_run,
+        message: call.query.message.clone(),
+    };
+    steer(&call, &query, action).await
 }
 
-pub(super) async fn pause(call: Call) -> Answer {
-    steer(call, Action::Pause).await
+pub(super) async fn pause(call: Call<WriteQuery>) -> Answer {
+    steer(&call, &call.query, Action::Pause).await
 }
 
-pub(super) async fn resume(call: Call) -> Answer {
-    steer(call, Action::Resume).await
+pub(super) async fn resume(call: Call<WriteQuery>) -> Answer {
+    steer(&call, &call.query, Action::Resume).await
 }
 
-pub(super) async fn promote(call: Call) -> Answer {
-    steer(call, Action::Promote).await
+pub(super) async fn promote(call: Call<WriteQuery>) -> Answer {
+    steer(&call, &call.query, Action::Promote).await
 }
 
-pub(super) async fn abort(call: Call) -> Answer {
-    steer(call, Action::Abort).await
+pub(super) async fn abort(call: Call<WriteQuery>) -> Answer {
+    steer(&call, &call.query, Action::Abort).await
 }
 
 pub(super) async fn unknown_action(_: Call) -> Answer {
@@ -197,16 +234,35 @@ pub(super) async fn unknown_action(_: Call) -> Answer {
 }
 
 /// Responds with the rollout after an action.
-async fn steer<Q>(call: Call<Q>, action: Action) -> Answer {
-    let (control, id, author) = (call.control(), id(&call)?, author());
+async fn steer<Q>(call: &Call<Q>, query: &WriteQuery, action: Action) -> Answer {
+    let (control, id, caller) = (call.control(), id(call)?, caller());
+    let change = ChangeSet {
+        author: author(),
+        message: call.message(query.message.as_deref())?,
+        ..ChangeSet::default()
+    };
+    let dry_run = query.dry_run;
     let work = move || {
+        find(&control, &caller, id)?;
         let (figures, state) = (control.figures(), control.state());
         let last = state.rollouts().get(&id).map(|rollout| figures.of(rollout));
-        let applied = control.steer_rollout(id, action, &author, &last.unwrap_or_default())?;
+        let options = Options {
+            dry_run,
+            ..Options::default()
+        };
+        let last = last.unwrap_or_default();
+        let applied = veiled(
+            &caller,
+            control.steer_rollout_with(id, action, change, &last, options),
+        )?;
+        if dry_run {
+            return Ok(dry_run_response(&applied));
+        }
         let rollout = applied.state.rollouts().get(&id);
-        Ok::<_, Rejection>(figures.report(rollout.ok_or(Rejection::NoRollout(id))?))
+        let rollout = rollout.ok_or(Rejection::NoRollout(id))?;
+        Answer::Ok(Json(figures.report(rollout)).into_response())
     };
-    Ok(Json(off_the_runtime(work).await?).into_response())
+    off_the_runtime(work).await
 }
 
 /// The id in the path.
@@ -216,13 +272,15 @@ pub(super) fn id<Q>(call: &Call<Q>) -> Answer<u64> {
     id.parse().map_err(invalid)
 }
 
-/// Finds a rollout. This may wait for the cluster.
-pub(super) fn find(control: &Control, id: u64) -> Result<Arc<Rollout>, Rejection> {
+/// Finds a rollout that the caller may read, or in a write steer. This may wait for the cluster.
+pub(super) fn find(control: &Control, caller: &Caller, id: u64) -> Answer<Arc<Rollout>> {
     let is_known = control.state().rollouts().contains_key(&id);
     if let Some(log) = control.ledger().log().filter(|_| !is_known) {
         // Another node may have started it a moment ago.
         log.catch_up()?;
     }
     let found = control.state().rollouts().get(&id).cloned();
-    found.ok_or(Rejection::NoRollout(id))
+    let found = found.ok_or(Rejection::NoRollout(id))?;
+    caller.require_namespace(&found.settings.namespace, format_args!("rollout {id}"))?;
+    Ok(found)
 }

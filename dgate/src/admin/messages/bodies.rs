@@ -11,16 +11,6 @@ use std::collections::BTreeMap;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Rollback {
-    /// The revision to return to.
-    pub(crate) to: u64,
-    /// Comment for the new revision.
-    #[serde(default)]
-    pub(crate) message: String,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Backup {
     /// What opens the backup again, of 12 characters or more.
     #[schemars(length(min = 12, max = 1024), extend("writeOnly" = true))]

@@ -9,6 +9,7 @@ mod debug_token;
 mod editing;
 mod explain;
 mod figures;
+mod history;
 mod queries;
 mod status;
 
@@ -17,5 +18,6 @@ pub(crate) use debug_token::*;
 pub(crate) use editing::*;
 pub(crate) use explain::*;
 pub(crate) use figures::*;
+pub(crate) use history::*;
 pub(crate) use queries::*;
 pub(crate) use status::*;

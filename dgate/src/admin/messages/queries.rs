@@ -30,6 +30,8 @@ pub(crate) struct ListQuery {
     pub(crate) namespace: Option<String>,
     /// Only resources with this tag.
     pub(crate) tag: Option<String>,
+    /// Only resources of this owner, or with `none` those without an owner.
+    pub(crate) owner: Option<String>,
     /// Only documents of this collection. Needs `namespace`.
     pub(crate) collection: Option<String>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
@@ -38,12 +40,27 @@ pub(crate) struct ListQuery {
     pub(crate) cursor: Option<String>,
 }
 
+/// The query of a write. It allows the same other names as [`NoQuery`].
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+pub(crate) struct WriteQuery {
+    /// Validate and return the changes, without making them.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) dry_run: bool,
+    /// Comment for the revision and the audit log.
+    pub(crate) message: Option<String>,
+}
+
+/// The query of a deletion. It allows the same other names as [`NoQuery`].
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct DeleteQuery {
     /// Also delete the contents of a namespace, or the documents of a collection.
     #[serde(default, deserialize_with = "flag")]
     pub(crate) cascade: bool,
+    /// Validate and return the changes, without making them.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) dry_run: bool,
+    /// Comment for the revision and the audit log.
+    pub(crate) message: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -53,6 +70,11 @@ pub(crate) struct PurgeQuery {
     pub(crate) path: Option<String>,
     /// Only the responses with one of these tags in `Cache-Tag` or `Surrogate-Key`, separated by commas.
     pub(crate) tag: Option<String>,
+    /// Count the responses, without removing them.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) dry_run: bool,
+    /// Comment for the audit log.
+    pub(crate) message: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +83,11 @@ pub(crate) struct CredentialQuery {
     /// Type of the credential, if two types have the same id.
     #[schemars(extend("enum" = CREDENTIAL_TYPES))]
     pub(crate) r#type: Option<String>,
+    /// Validate and return the changes, without making them.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) dry_run: bool,
+    /// Comment for the revision and the audit log.
+    pub(crate) message: Option<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -82,6 +109,25 @@ pub(crate) struct ApplyQuery {
     pub(crate) expected_revision: Option<u64>,
     /// Comment for the revision.
     pub(crate) message: Option<String>,
+    /// Fail with 409 if a resource that the bundle changes has changed after this revision.
+    pub(crate) unchanged_since: Option<u64>,
+    /// The owner of the bundle. Also deletes the resources of this owner that are missing from it.
+    pub(crate) owner: Option<String>,
+    /// With `owner`: take over resources of other owners, and accept a bundle without any resource of this owner.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) take: bool,
+    /// With `owner`, for files that are too large for one change: which part of them this is.
+    pub(crate) part: Option<Part>,
+}
+
+/// A part of the files of an owner.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Part {
+    /// All resources. Documents that are missing keep their owner.
+    Resources,
+    /// More documents. Nothing is deleted.
+    Documents,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -99,24 +145,6 @@ pub(crate) struct BackupQuery {
     /// Send a backup above 16 MiB as a binary stream, with bounded memory.
     #[serde(default, deserialize_with = "flag")]
     pub(crate) stream: bool,
-}
-
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RevisionsQuery {
-    /// Page size: 100 by default, at most 1000. 0 counts as 1.
-    pub(crate) limit: Option<usize>,
-    /// The `next` of the previous page.
-    #[schemars(with = "Option<String>", extend("pattern" = "^[0-9]{1,19}$"))]
-    pub(crate) cursor: Option<u64>,
-}
-
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RollbackQuery {
-    /// Return the changes, without making them.
-    #[serde(default, deserialize_with = "flag")]
-    pub(crate) dry_run: bool,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -151,6 +179,11 @@ pub(crate) struct DiffQuery {
 pub(crate) struct StepQuery {
     /// The index of the step to end. Fails with 412 in any other step, so the request can be repeated.
     pub(crate) step: Option<usize>,
+    /// Validate and return the changes, without making them.
+    #[serde(default, deserialize_with = "flag")]
+    pub(crate) dry_run: bool,
+    /// Comment for the revision and the audit log.
+    pub(crate) message: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]

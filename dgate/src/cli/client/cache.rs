@@ -1,7 +1,7 @@
 //! `dgate cache`: removes responses that the plugin `cache` has stored.
 
-use super::Client;
 use super::failure::Failure;
+use super::{Client, Trial};
 use crate::admin::endpoints::{PURGE_NAMESPACE, PURGE_ROUTE};
 use crate::admin::messages::PurgeQuery;
 use serde_json::Value;
@@ -25,6 +25,8 @@ pub(in crate::cli) struct Purge {
     #[arg(long)]
     tag: Vec<String>,
     #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
     client: Client,
 }
 
@@ -34,11 +36,14 @@ impl Cache {
             place,
             path,
             tag,
+            trial,
             client,
         }) = self;
         let query = PurgeQuery {
             path: path.clone(),
             tag: (!tag.is_empty()).then(|| tag.join(",")),
+            dry_run: trial.dry_run,
+            message: trial.message.clone(),
         };
         let line = match place.split_once('/') {
             Some((namespace, route)) => PURGE_ROUTE.line(&[namespace, route], &query),
@@ -49,6 +54,13 @@ impl Cache {
             "cache purge",
             "`dgate cache purge --help` shows the arguments, and `dgate list routes` the names",
         )?;
+        if trial.dry_run {
+            let count = &answer["purged"];
+            let text = format!(
+                "responses to remove on this node: {count}\nnothing was changed: this is a dry run\n"
+            );
+            return Ok(client.output.show(&answer, |_| text)?);
+        }
         let text =
             |answer: &Value| format!("responses removed on this node: {}\n", answer["purged"]);
         Ok(client.output.done(&answer, text)?)

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::table::{listing, plain, time};
-use crate::resource::Kind;
+use crate::resource::{Holder, Kind};
 
 /// The most important fields of a kind.
 fn telling(kind: Kind) -> &'static [&'static str] {
@@ -36,6 +36,13 @@ pub(super) fn table(kind: Kind, items: &[Value]) -> String {
     let mut head = [names(kind), telling(kind)].concat();
     // Documents are not part of revisions, and their version is already a column.
     head.extend((kind != Kind::Document).then_some("revision"));
+    // The column says little if only the configuration file owns resources.
+    let has_team = |item: &Value| {
+        item["owner"]
+            .as_str()
+            .is_some_and(|name| name != Holder::FILE)
+    };
+    head.extend(items.iter().any(has_team).then_some("owner"));
     head.push("updated");
     listing(&head, items, |item| {
         let cell = |field: &&str| match *field {

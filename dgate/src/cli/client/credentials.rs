@@ -7,7 +7,8 @@ use super::failure::Failure;
 use super::output::note;
 use super::table::{items, listing, plain, time};
 use super::target::Target;
-use super::{Client, fields};
+use super::write::{query, show_dry_run};
+use super::{Client, Trial, fields};
 use crate::admin::endpoints::{ADD_CREDENTIAL, LIST_CREDENTIALS, REMOVE_CREDENTIAL};
 use crate::admin::messages::{CREDENTIAL_TYPES, CredentialQuery};
 use crate::config::text::only_line;
@@ -47,6 +48,8 @@ pub(in crate::cli) struct Add {
     #[arg(value_name = "FIELD=VALUE")]
     fields: Vec<String>,
     #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
     client: Client,
 }
 
@@ -61,6 +64,8 @@ pub(in crate::cli) struct Remove {
     /// Type of the credential, if two types have the same id
     #[arg(long = "type", value_name = "TYPE", value_parser = CREDENTIAL_TYPES)]
     kind: Option<String>,
+    #[command(flatten)]
+    trial: Trial,
     #[command(flatten)]
     client: Client,
 }
@@ -132,7 +137,8 @@ impl Add {
             body["generate"] = "key".into();
         }
         let api = self.client.connection.open()?;
-        let answer = api.call(&ADD_CREDENTIAL.at(&target.segments()), Some(&body))?;
+        let line = ADD_CREDENTIAL.line(&target.segments(), &query(&self.trial));
+        let answer = api.call(&line, Some(&body))?;
         let hint = match answer.status {
             StatusCode::NOT_FOUND => format!(
                 "`dgate put consumer {}` creates the consumer",
@@ -141,6 +147,9 @@ impl Add {
             _ => "nothing was changed".to_owned(),
         };
         let added = answer.or_fail(&what, &hint)?;
+        if self.trial.dry_run {
+            return show_dry_run(&self.client.output, &added);
+        }
         let (output, id) = (&self.client.output, plain(&added["id"]));
         let Some(key) = added["key"].as_str() else {
             return Ok(output.done(&added, |_| format!("added credential {id} to {target}\n"))?);
@@ -179,15 +188,22 @@ impl Remove {
     fn run(&self) -> Result<(), Failure> {
         let (target, id) = (self.of.target()?, &self.id);
         let values = [target.segments(), vec![id.as_str()]].concat();
-        let r#type = self.kind.clone();
-        let line = REMOVE_CREDENTIAL.line(&values, &CredentialQuery { r#type });
+        let query = CredentialQuery {
+            r#type: self.kind.clone(),
+            dry_run: self.trial.dry_run,
+            message: self.trial.message.clone(),
+        };
+        let line = REMOVE_CREDENTIAL.line(&values, &query);
         let api = self.client.connection.open()?;
         let hint = format!(
             "`dgate credential list {}` shows the credentials",
             target.key()
         );
-        api.call(&line, None)?
-            .or_fail(&format!("remove credential {id} from {target}"), &hint)?;
+        let what = format!("remove credential {id} from {target}");
+        let answer = api.call(&line, None)?.or_fail(&what, &hint)?;
+        if self.trial.dry_run {
+            return show_dry_run(&self.client.output, &answer);
+        }
         let gone = json!({"op": "delete", "kind": "credential", "key": target.key(), "id": id});
         let people = |_: &Value| format!("removed credential {id} from {target}\n");
         Ok(self.client.output.done(&gone, people)?)

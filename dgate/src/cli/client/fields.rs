@@ -46,8 +46,13 @@ fn read(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Failure> {
     let file = text.strip_prefix('@');
     if !json && file.is_none() {
         let steps: Vec<&str> = path.iter().map(String::as_str).collect();
-        let value = meant(text, below(schema, &steps), schema);
-        return Ok((path, value));
+        let field_schema = below(schema, &steps);
+        if is_meant_as_json(text, field_schema, schema) {
+            return Err(wrong(format!(
+                "the value is JSON: write `{name}:=` instead of `{name}=`, in single quotes for the shell"
+            )));
+        }
+        return Ok((path, meant(text, field_schema, schema)));
     }
     let text = match file {
         None => text.to_owned(),
@@ -69,6 +74,17 @@ fn read(field: &str, schema: &Value) -> Result<(Vec<String>, Value), Failure> {
         None => wrong(format!("not JSON: {e}")),
     })?;
     Ok((path, value))
+}
+
+/// Whether the text for a list or a map is itself a list or a map in JSON.
+fn is_meant_as_json(text: &str, field: Option<&Value>, schema: &Value) -> bool {
+    let known = field.map(|field| types(field, schema)).unwrap_or_default();
+    (known.contains("array") || known.contains("object"))
+        && !known.contains("string")
+        && matches!(
+            serde_json::from_str(text),
+            Ok(Value::Array(_) | Value::Object(_))
+        )
 }
 
 /// Converts a text to the type of its field. If that is not possible, it stays a text, and the gateway's error explains

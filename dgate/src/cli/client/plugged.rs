@@ -12,10 +12,9 @@ use super::http::Api;
 use super::resources::{One, shows_what_there_is};
 use super::table::items;
 use super::target::Target;
-use super::write::warn;
-use super::{Client, fields, next, plugins};
+use super::write::{query, show_dry_run, warn};
+use super::{Client, Trial, fields, next, plugins};
 use crate::admin::endpoints::PATCH_RESOURCE;
-use crate::admin::messages::NoQuery;
 use crate::config::Diagnostic;
 use crate::resource::Kind;
 
@@ -51,6 +50,8 @@ pub(in crate::cli) struct Add {
     #[arg(long, value_name = "PLUGIN")]
     before: Option<String>,
     #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
     client: Client,
 }
 
@@ -63,6 +64,8 @@ pub(in crate::cli) struct Set {
     #[arg(value_name = "FIELD=VALUE", required = true)]
     fields: Vec<String>,
     #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
     client: Client,
 }
 
@@ -71,6 +74,8 @@ pub(in crate::cli) struct Set {
 pub(in crate::cli) struct Remove {
     #[command(flatten)]
     subject: ListedPlugin,
+    #[command(flatten)]
+    trial: Trial,
     #[command(flatten)]
     client: Client,
 }
@@ -129,8 +134,8 @@ impl Add {
             Ok(())
         };
         let done = format!("added plugin {name} to {target}");
-        change(&self.client, &api, &target, &what, &done, edit)?;
-        if self.client.output.is_for_people() {
+        change(&self.client, &self.trial, &api, &target, &what, &done, edit)?;
+        if self.client.output.is_for_people() && !self.trial.dry_run {
             next::after_plugin(&api, name, &target.namespace());
         }
         Ok(())
@@ -155,7 +160,7 @@ impl Set {
             Ok(())
         };
         let done = format!("changed plugin {name} of {target}");
-        change(&self.client, &api, &target, &what, &done, edit)
+        change(&self.client, &self.trial, &api, &target, &what, &done, edit)
     }
 }
 
@@ -173,7 +178,7 @@ impl Remove {
         };
         let done = format!("removed plugin {name} from {target}");
         let api = self.client.connection.open()?;
-        change(&self.client, &api, &target, &what, &done, edit)
+        change(&self.client, &self.trial, &api, &target, &what, &done, edit)
     }
 }
 
@@ -216,6 +221,7 @@ fn without_null(value: &mut Value) {
 /// Changes the list of plugins. If the resource has changed since it was read, reads it again and repeats the change.
 fn change(
     client: &Client,
+    trial: &Trial,
     api: &Api,
     target: &Target,
     what: &str,
@@ -238,13 +244,13 @@ fn change(
         let before = items(&found["plugins"]).to_vec();
         let mut list = before.clone();
         edit(&mut list)?;
-        if list == before {
+        if list == before && !trial.dry_run {
             found["plugins"] = list.into();
             let people = |_: &Value| format!("nothing to change: {target}\n");
             return Ok(client.output.done(&found, people)?);
         }
         let patch = json!({"plugins": list}).to_string();
-        let line = target.line(&PATCH_RESOURCE, &NoQuery {});
+        let line = target.line(&PATCH_RESOURCE, &query(trial));
         let answer = api.call_text(&line, Some(patch), found["revision"].as_u64())?;
         if answer.status == StatusCode::PRECONDITION_FAILED && tries < TRIES {
             // A committed change becomes visible only after it is on disk.
@@ -253,6 +259,9 @@ fn change(
             continue;
         }
         let value = answer.json().map_err(refused)?;
+        if trial.dry_run {
+            return show_dry_run(&client.output, &value);
+        }
         warn(&value);
         let people = |value: &Value| format!("{done}, revision {}\n", value["revision"]);
         return Ok(client.output.done(&value, people)?);

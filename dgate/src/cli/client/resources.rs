@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::Client;
 use super::failure::Failure;
 use super::http::Api;
 use super::line::RequestLine;
 use super::target::{KindParser, Shown, ShownParser, Target};
-use super::{columns, kinds, plugins};
+use super::write::show_dry_run;
+use super::{Client, Trial, columns, kinds, plugins};
 use crate::admin::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
 use crate::admin::messages::{DeleteQuery, ListQuery, MAX_LIMIT};
 use crate::cli::words::Words;
@@ -29,6 +29,9 @@ pub(in crate::cli) struct List {
     /// Only resources with this tag
     #[arg(long, value_name = "TAG", allow_hyphen_values = true, value_parser = Words)]
     tag: Option<String>,
+    /// Only resources of this owner; `none` for those without an owner
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
     /// Maximum number of resources
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
@@ -54,22 +57,29 @@ impl List {
             namespace: self.namespace.clone().or(of_default),
             collection: self.collection.clone(),
             tag: self.tag.clone(),
+            owner: self.owner.clone(),
             ..ListQuery::default()
         };
         let line = LIST_RESOURCES.line(&[kind.singular()], &query);
         let what = format!("list {kind}");
         let items = pages(&api, &line, self.limit, &what)?;
         if items.is_empty() && self.client.output.is_for_people() {
-            super::output::note(&format!("there are no {}", kind.plural()));
+            let whose = match self.owner.as_deref() {
+                None => String::new(),
+                Some("none") => " without an owner".to_owned(),
+                Some(owner) => format!(" with the owner `{owner}`"),
+            };
+            super::output::note(&format!("there are no {}{whose}", kind.plural()));
         }
         let people = |_: &Value| columns::table(kind, &items);
         Ok(self.client.output.show(&items.clone().into(), people)?)
     }
 
     fn plugins(&self) -> Result<(), Failure> {
-        if self.namespace.is_some() || self.collection.is_some() || self.tag.is_some() {
+        let filters = [&self.namespace, &self.collection, &self.tag, &self.owner];
+        if filters.iter().any(|filter| filter.is_some()) {
             let cause =
-                "plugins are part of the gateway: they have no namespace, collection or tag";
+                "plugins are part of the gateway: they have no namespace, collection, tag or owner";
             let hint = "`dgate list plugins` shows all of them";
             return Err(Failure::usage("list plugins", cause, hint));
         }
@@ -182,19 +192,28 @@ pub(in crate::cli) struct Delete {
     #[arg(long)]
     cascade: bool,
     #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
     client: Client,
 }
 
 impl Delete {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let target = self.one.target()?;
-        let cascade = self.cascade;
-        let line = target.line(&DELETE_RESOURCE, &DeleteQuery { cascade });
+        let query = DeleteQuery {
+            cascade: self.cascade,
+            dry_run: self.trial.dry_run,
+            message: self.trial.message.clone(),
+        };
+        let line = target.line(&DELETE_RESOURCE, &query);
         let answer = self.client.connection.open()?.call(&line, None)?;
-        answer.or_fail(
+        let answer = answer.or_fail(
             &format!("delete {target}"),
             &shows_what_there_is(target.kind),
         )?;
+        if self.trial.dry_run {
+            return show_dry_run(&self.client.output, &answer);
+        }
         let gone = json!({"op": "delete", "kind": target.kind.singular(), "key": target.key()});
         Ok(self
             .client

@@ -1,5 +1,6 @@
 //! `dgate put` and `dgate patch`: write one resource with fields from the command line and a file. `put` replaces it
-//! completely and reports removed fields; `patch` changes only the given fields.
+//! completely and reports removed fields; `patch` changes only the given fields. `put` without a
+//! key writes back what `get` or `list` has printed.
 
 use std::path::{Path, PathBuf};
 
@@ -8,26 +9,34 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, Problem};
-use super::resources::{One, shows_what_there_is};
-use super::target::Target;
-use super::{Client, bundle, fields};
+use super::output::{Output, Paint};
+use super::resources::shows_what_there_is;
+use super::target::{KindParser, Target};
+use super::{Client, Trial, apply, bundle, changes, fields};
 use crate::admin::Endpoint;
-use crate::admin::endpoints::{PATCH_RESOURCE, PUT_RESOURCE};
-use crate::admin::messages::NoQuery;
+use crate::admin::endpoints::{APPLY, PATCH_RESOURCE, PUT_RESOURCE};
+use crate::admin::messages::{ApplyQuery, WriteQuery};
 use crate::config::{self, Diagnostic, Environment, Files, Node};
-use crate::resource::{Kind, READ_ONLY};
+use crate::resource::{Kind, is_read_only};
 
 /// Arguments of `dgate put` and `dgate patch`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Write {
-    #[command(flatten)]
-    one: One,
+    /// Kind of resource: singular, plural or short (ns dom svc rt mod col doc sec con)
+    #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
+    kind: Kind,
+    /// namespace/name, or a name in the namespace `default`; for documents, [namespace/]collection/id. Without it,
+    /// `put` writes back a file from `dgate get` or `dgate list`
+    #[arg(id = "resource", value_name = "KEY", required_unless_present = "file")]
+    key: Option<String>,
     /// name=text, name:=json, name=@file or name:=@file; `timeouts.request=5s` sets a nested field
     #[arg(value_name = "FIELD=VALUE")]
     fields: Vec<String>,
     /// File with fields (YAML, JSON or TOML by its extension, `-` for stdin); fields on the command line override it
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    trial: Trial,
     #[command(flatten)]
     client: Client,
 }
@@ -38,7 +47,10 @@ type Given = Option<(String, Node)>;
 impl Write {
     /// Creates or replaces the resource.
     pub(super) fn put(&self) -> Result<(), Failure> {
-        self.send(&PUT_RESOURCE, "put")
+        match (&self.key, &self.file) {
+            (None, Some(path)) => self.put_back(path),
+            _ => self.send(&PUT_RESOURCE, "put"),
+        }
     }
 
     /// Changes the given fields.
@@ -46,13 +58,61 @@ impl Write {
         self.send(&PATCH_RESOURCE, "patch")
     }
 
-    fn send(&self, endpoint: &Endpoint<NoQuery>, command: &str) -> Result<(), Failure> {
-        let target = self.one.target()?;
+    /// Writes the output of `dgate get` or `dgate list`, or a page of the Admin API, as one change.
+    fn put_back(&self, path: &Path) -> Result<(), Failure> {
+        let (what, name) = (format!("put {}", self.kind.plural()), bundle::name(path));
+        let file = bundle::read(path).map_err(|error| bundle::unread(&what, &[error]))?;
+        let list = file.get("items").unwrap_or(&file);
+        let items = match &list.value {
+            config::Value::List(items) => items.as_slice(),
+            _ => std::slice::from_ref(list),
+        };
+        if !items.iter().all(is_printed) {
+            let cause = format!(
+                "KEY is missing, and {name} is not the output of `dgate get` or `dgate list`"
+            );
+            let hint = "name the resource, or use `dgate apply -f` for a bundle";
+            return Err(Failure::usage(what, cause, hint));
+        }
+        let body = json!({self.kind.plural(): items.iter().map(Node::to_json).collect::<Vec<_>>()});
+        let line = APPLY.with(&ApplyQuery {
+            dry_run: self.trial.dry_run,
+            message: self.trial.message.clone(),
+            ..ApplyQuery::default()
+        });
+        let place = |error: &Diagnostic| {
+            let mut steps = error.pointer.splitn(4, '/').skip(2);
+            let item = items.get(steps.next()?.parse::<usize>().ok()?)?;
+            let within = steps
+                .next()
+                .map_or_else(String::new, |rest| format!("/{rest}"));
+            Some(item.diagnose(&within, &*error.detail).render(&name))
+        };
+        let answer = self.client.connection.open()?.call(&line, Some(&body))?;
+        let answer = answer.json().map_err(|problem| {
+            problem.of(&what, "nothing was changed", |error| {
+                place(error).unwrap_or_else(|| format!("  {error}"))
+            })
+        })?;
+        if self.trial.dry_run {
+            return show_dry_run(&self.client.output, &answer);
+        }
+        warn(&answer);
+        let done = format!("revision {}", answer["revision"]);
+        apply::report(&self.client.output, &answer, false, &done)
+    }
+
+    fn send(&self, endpoint: &Endpoint<WriteQuery>, command: &str) -> Result<(), Failure> {
+        let key = self.key.as_deref().ok_or_else(|| {
+            let hint = format!("`dgate {command} {} NAME -f FILE`", self.kind);
+            Failure::usage(command, "KEY is missing", &hint)
+        })?;
+        let target = Target::parse(self.kind, key)?;
         let what = format!("{command} {target}");
         let read = self
             .file
             .as_ref()
-            .map(|path| read_one(path, target.kind, &what));
+            .map(|path| read_one(path, target.kind, &self.client.connection, &what));
         let (node, files) = read.transpose()?.unzip();
         let file = self.file.as_deref().map(bundle::name).zip(node);
         let given = file.as_ref().map(|(_, node)| node.to_json());
@@ -80,11 +140,14 @@ impl Write {
             },
         };
         let replaces = endpoint.method == PUT_RESOURCE.method;
-        let answer = api.call(&target.line(endpoint, &NoQuery {}), Some(&body))?;
+        let answer = api.call(&target.line(endpoint, &query(&self.trial)), Some(&body))?;
         let created = answer.status == StatusCode::CREATED;
         let value = answer
             .json()
             .map_err(|problem| self.refused(*problem, &target, &what, &file, source))?;
+        if self.trial.dry_run {
+            return show_dry_run(&self.client.output, &value);
+        }
         warn(&value);
         let lost = lost(&before, &value, &body);
         if replaces && !lost.is_empty() && !self.client.output.quiet {
@@ -171,6 +234,26 @@ impl Write {
     }
 }
 
+/// The query for `--dry-run` and `--message`.
+pub(super) fn query(trial: &Trial) -> WriteQuery {
+    WriteQuery {
+        dry_run: trial.dry_run,
+        message: trial.message.clone(),
+    }
+}
+
+/// Prints the response of a dry run, with the changed lines of each resource. It is printed with `--quiet` too, because
+/// it is the only result.
+pub(super) fn show_dry_run(output: &Output, answer: &Value) -> Result<(), Failure> {
+    warn(answer);
+    let people = |answer: &Value| {
+        let lines = changes::detailed(&answer["changes"], Paint::for_stdout());
+        let revision = &answer["revision"];
+        format!("{lines}nothing was changed: this is a dry run, at revision {revision}\n")
+    };
+    Ok(output.show(answer, people)?)
+}
+
 /// Prints the warnings in a response.
 pub(super) fn warn(answer: &Value) {
     for warning in answer["warnings"].as_array().into_iter().flatten() {
@@ -185,7 +268,7 @@ fn lost(before: &Value, after: &Value, given: &Value) -> Vec<String> {
     let mut lost = Vec::new();
     for (name, old) in before.as_object().into_iter().flatten() {
         match (after.get(name), given.get(name)) {
-            (None, None) if !READ_ONLY.contains(&name.as_str()) => lost.push(name.clone()),
+            (None, None) if !is_read_only(name) => lost.push(name.clone()),
             (Some(new), Some(given)) => {
                 let within = self::lost(old, new, given);
                 lost.extend(within.iter().map(|field| format!("{name}.{field}")));
@@ -196,12 +279,19 @@ fn lost(before: &Value, after: &Value, given: &Value) -> Vec<String> {
     lost
 }
 
-/// Fields that the gateway adds to every resource and that `dgate get` prints.
-const PRINTED: [&str; 2] = ["created_at", "updated_at"];
+/// Whether a resource has the fields that the gateway adds to each, and that `dgate get` prints.
+fn is_printed(resource: &Node) -> bool {
+    resource.get("created_at").is_some() && resource.get("updated_at").is_some()
+}
 
 /// Reads a file with the fields of one resource. Variables and `…_file` fields work as in a bundle. The output of
 /// `dgate get` is stored unchanged.
-fn read_one(path: &Path, kind: Kind, what: &str) -> Result<(Node, Files), Failure> {
+fn read_one(
+    path: &Path,
+    kind: Kind,
+    connection: &super::http::Connection,
+    what: &str,
+) -> Result<(Node, Files), Failure> {
     let failed = |error: config::ConfigError| bundle::unread(what, &[error]);
     let resource = bundle::read(path).map_err(failed)?;
     let names_files = match &resource.value {
@@ -220,7 +310,7 @@ fn read_one(path: &Path, kind: Kind, what: &str) -> Result<(Node, Files), Failur
         only.cloned().unwrap_or(Node::new(config::Value::Null))
     };
     let declared = only(&tree);
-    if !names_files && PRINTED.iter().all(|name| declared.get(name).is_some()) {
+    if !names_files && is_printed(&declared) {
         if !environment.substitute(&mut tree).is_empty() || only(&tree) != declared {
             let line = format!(
                 "{} was printed by `dgate get`, so `${{NAME}}` in it stays as it is; without the field updated_at it \
@@ -231,15 +321,7 @@ fn read_one(path: &Path, kind: Kind, what: &str) -> Result<(Node, Files), Failur
         }
         return Ok((declared, Files::new()));
     }
-    let mut files = Files::new();
-    if names_files {
-        (tree, files) = config::bundle(&source, tree, &environment).map_err(failed)?;
-    } else {
-        let errors: Vec<Diagnostic> = environment.substitute(&mut tree);
-        if !errors.is_empty() {
-            return Err(failed(config::ConfigError::invalid(Some(&source), errors)));
-        }
-    }
+    let (tree, files) = bundle::with_variables(path, tree, names_files, connection, what)?;
     Ok((only(&tree), files))
 }
 

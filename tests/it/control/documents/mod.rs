@@ -37,7 +37,7 @@ async fn versions_count_writes_and_are_used_by_if_match() {
         assert_eq!(put["version"], version);
     }
     let read = call(admin, "GET", &format!("/api/v1/{DOC}"), &[], None).await;
-    assert_eq!(read.header("etag"), Some("\"3\""));
+    assert!(read.header("etag").unwrap().starts_with("\"3-"));
     assert_eq!(
         put_if(admin, ("If-Match", "\"2\""), json!(2)).await.status,
         412

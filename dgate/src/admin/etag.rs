@@ -1,0 +1,165 @@
+//! Entity tags and the preconditions that name them (RFC 9110 sections 8.8.3 and 13).
+//!
+//! The tag is the revision of a resource or the version of a document: `"7"`. A gateway without storage counts from 1
+//! again after a restart, so its tags also name the run: `"7-1f0c99ab"`. `If-Match` takes the number alone there too,
+//! because programs build it from the field `revision`.
+
+use super::problem::Refusal;
+use crate::control::Control;
+use http::header::{self, HeaderMap, HeaderName};
+
+/// Creates and compares the tags of one gateway.
+pub(super) struct Tags {
+    /// What follows the number. It is empty with storage.
+    suffix: String,
+}
+
+/// The condition in `If-Match`.
+pub(super) enum IfMatch {
+    /// `*`: the resource must exist.
+    Any,
+    /// One of these revisions or versions. Other tags cannot match, and neither can weak ones (section 13.1.1).
+    OneOf(Vec<u64>),
+}
+
+impl Tags {
+    pub(super) fn of(control: &Control) -> Self {
+        let suffix = match control.ledger().is_in_memory() {
+            // The key of the state is random, and ends with the state.
+            true => {
+                let run = control.state().derive_key(&[b"etag"]);
+                format!("-{}", data_encoding::HEXLOWER.encode(&run[..4]))
+            }
+            false => String::new(),
+        };
+        Self { suffix }
+    }
+
+    /// The value of `ETag` for a revision or a version.
+    pub(super) fn header(&self, number: u64) -> String {
+        format!("\"{number}{}\"", self.suffix)
+    }
+
+    /// Reads `If-Match`, if it exists.
+    ///
+    /// # Errors
+    /// The value is neither `*` nor a list of entity tags.
+    pub(super) fn if_match(&self, headers: &HeaderMap) -> Result<Option<IfMatch>, Refusal> {
+        let Some(text) = joined(headers, header::IF_MATCH) else {
+            return Ok(None);
+        };
+        let detail = "If-Match must be `*` or revisions in quotes, as in ETag: \"7\"";
+        let list = List::parse(&text).ok_or_else(|| Refusal::malformed(detail))?;
+        let number = |tag: &Tag<'_>| {
+            let text = tag.text.strip_suffix(&self.suffix).unwrap_or(tag.text);
+            // Tags are compared as text, so `07` differs from `7`.
+            let number = text.parse::<u64>().ok().filter(|n| n.to_string() == text);
+            number.filter(|_| !tag.is_weak)
+        };
+        Ok(Some(match list {
+            List::Any => IfMatch::Any,
+            List::Of(tags) => IfMatch::OneOf(tags.iter().filter_map(number).collect()),
+        }))
+    }
+
+    /// Whether `If-None-Match` of a read names this revision or version. Weak tags count (section 13.1.2), because
+    /// proxies that compress make them weak. An invalid header is ignored.
+    pub(super) fn is_known(&self, number: u64, headers: &HeaderMap) -> bool {
+        let text = joined(headers, header::IF_NONE_MATCH).unwrap_or_default();
+        let current = format!("{number}{}", self.suffix);
+        List::parse(&text).is_some_and(|list| match list {
+            List::Any => true,
+            List::Of(tags) => tags.iter().any(|tag| tag.text == current),
+        })
+    }
+}
+
+/// Multiple header lines form one list (section 5.3).
+fn joined(headers: &HeaderMap, name: HeaderName) -> Option<String> {
+    let lines = headers.get_all(name).iter();
+    let lines: Vec<_> = lines
+        .map(|line| String::from_utf8_lossy(line.as_bytes()))
+        .collect();
+    (!lines.is_empty()).then(|| lines.join(","))
+}
+
+/// The value of `If-Match` or `If-None-Match`.
+enum List<'a> {
+    Any,
+    Of(Vec<Tag<'a>>),
+}
+
+struct Tag<'a> {
+    is_weak: bool,
+    /// Without its quotes.
+    text: &'a str,
+}
+
+impl<'a> List<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        if text.trim_matches([' ', '\t']) == "*" {
+            return Some(Self::Any);
+        }
+        let mut tags = Vec::new();
+        // List elements may be empty.
+        let mut rest = text.trim_start_matches([' ', '\t', ',']);
+        while !rest.is_empty() {
+            let (is_weak, quoted) = match rest.strip_prefix("W/") {
+                Some(quoted) => (true, quoted),
+                None => (false, rest),
+            };
+            let (text, after) = quoted.strip_prefix('"')?.split_once('"')?;
+            if text.contains(|c: char| c <= ' ' || c == '\x7f') {
+                return None;
+            }
+            let after = after.trim_start_matches([' ', '\t']);
+            if !(after.is_empty() || after.starts_with(',')) {
+                return None;
+            }
+            tags.push(Tag { is_weak, text });
+            rest = after.trim_start_matches([' ', '\t', ',']);
+        }
+        (!tags.is_empty()).then_some(Self::Of(tags))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_if_match() {
+        let suffix = "-ab".to_owned();
+        let tags = Tags { suffix };
+        for (text, wanted) in [
+            ("*", "any"),
+            (" * ", "any"),
+            ("\"7\"", "[7]"),
+            ("\"7-ab\"", "[7]"),
+            ("\"7-cd\"", "[]"),
+            ("\"7\", \"2126\"", "[7, 2126]"),
+            (",\"7\" ,, \"8\",", "[7, 8]"),
+            ("W/\"7\"", "[]"),
+            ("\"a,b\", \"7\"", "[7]"),
+            ("\"+7\"", "[]"),
+            ("\"07\"", "[]"),
+            ("\"\"", "[]"),
+            ("7", "invalid"),
+            ("", "invalid"),
+            (",", "invalid"),
+            ("\"7", "invalid"),
+            ("\"7\" \"8\"", "invalid"),
+            ("\"7\", *", "invalid"),
+            ("\"a b\"", "invalid"),
+            ("w/\"7\"", "invalid"),
+        ] {
+            let headers = HeaderMap::from_iter([(header::IF_MATCH, text.parse().unwrap())]);
+            let read = match tags.if_match(&headers) {
+                Ok(Some(IfMatch::Any)) => "any".to_owned(),
+                Ok(Some(IfMatch::OneOf(numbers))) => format!("{numbers:?}"),
+                Ok(None) | Err(_) => "invalid".to_owned(),
+            };
+            assert_eq!(read, wanted, "{text}");
+        }
+    }
+}
