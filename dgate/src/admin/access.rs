@@ -1,14 +1,14 @@
 //! Access to the Admin API: its current configuration ([`Policy`]) and the two checks of each request, first [`allowed`]
 //! and then [`authenticated`].
 
-use super::auth::{AUTHOR, Auth, Denied};
-use super::endpoint::Access;
+use super::auth::{Auth, CALLER, Denied};
+use super::endpoint::{Access, Rules};
 use super::problem::Refusal;
-use super::{Shared, audit};
+use super::{Shared, audit, permission};
 use crate::config::{AdminConfig, ConfigError};
 use crate::gateway::StartError;
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use dgate_core::body::patient;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use ipnet::IpNet;
@@ -97,11 +97,11 @@ pub(super) fn may_load_dashboard(
     }
 }
 
-/// Authenticates a request unless its endpoint is public, and writes the audit log.
+/// Authenticates a request unless its endpoint is public, applies the rule for roles, and writes the audit log.
 pub(super) async fn authenticated<F: Future<Output = Response>>(
     shared: &Shared,
     peer: SocketAddr,
-    access: Access,
+    Rules { access, rule, .. }: Rules,
     dry_run: bool,
     req: Request,
     next: impl FnOnce(Request) -> F,
@@ -109,9 +109,10 @@ pub(super) async fn authenticated<F: Future<Output = Response>>(
     if access == Access::Public {
         return next(req).await;
     }
-    let auth = shared.policy.load().auth.clone();
-    let author = match auth.check(req.headers()).await {
-        Ok(author) => author,
+    let policy = shared.policy.load_full();
+    let auth = &policy.auth;
+    let caller = match auth.check(req.headers()).await {
+        Ok(caller) => caller.asking(access == Access::Read || dry_run, policy.config.watch_only),
         Err(denied) => {
             let (Denied::Unauthenticated(reason) | Denied::Unavailable(reason)) = denied;
             let (method, path) = (req.method(), req.uri().path());
@@ -120,7 +121,8 @@ pub(super) async fn authenticated<F: Future<Output = Response>>(
         }
     };
     let mut write = (access == Access::Write).then(|| audit::Write {
-        author: author.clone(),
+        author: caller.name().to_owned(),
+        comment: audit::comment(req.uri()),
         method: req.method().clone(),
         path: req.uri().path().to_owned(),
         peer,
@@ -128,7 +130,18 @@ pub(super) async fn authenticated<F: Future<Output = Response>>(
         status: None,
         revision: None,
     });
-    let response = AUTHOR.scope(author, next(req)).await;
+    let (mut head, body) = req.into_parts();
+    let response = match permission::check(&caller, rule, &mut head).await {
+        Ok(()) => (CALLER.scope(caller, next(Request::from_parts(head, body)))).await,
+        Err(refusal) => {
+            // A write has its own record.
+            if write.is_none() {
+                let (method, path) = (&head.method, head.uri.path());
+                (shared.refusals).note_forbidden(peer, method, path, caller.name());
+            }
+            refusal.into_response()
+        }
+    };
     if let Some(write) = &mut write {
         let revision = response.headers().get("x-dgate-revision");
         write.revision = revision.and_then(|r| r.to_str().ok()?.parse().ok());

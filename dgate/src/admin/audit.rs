@@ -1,17 +1,22 @@
-//! The audit log: an event with target `dgate::audit` for each write and each failed authentication. Many failures in a
-//! short time are counted instead.
+//! The audit log: an event with target `dgate::audit` for each write, each failed authentication and each read that a role
+//! does not allow. Many refusals in a short time are counted instead.
 
-use http::{Method, StatusCode};
+use axum::extract::Query;
+use http::{Method, StatusCode, Uri};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum number of logged failures per [`WINDOW`].
 const REFUSALS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
+/// Maximum number of logged characters of a message.
+const COMMENT: usize = 200;
 
 /// A write. It is logged when it is dropped, so writes whose client has disconnected are logged too.
 pub(super) struct Write {
     pub(super) author: String,
+    /// The parameter `message`. Writes of documents and purges have no revision that could keep it.
+    pub(super) comment: Option<String>,
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) peer: SocketAddr,
@@ -24,6 +29,13 @@ pub(super) struct Write {
 /// Whether a request may change something.
 pub(super) fn is_write(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+}
+
+/// The start of the parameter `message`.
+pub(super) fn comment(uri: &Uri) -> Option<String> {
+    let Query(query) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
+    let (_, text) = query.into_iter().find(|(name, _)| name == "message")?;
+    Some(text.chars().take(COMMENT).collect())
 }
 
 impl Drop for Write {
@@ -43,12 +55,13 @@ impl Drop for Write {
             // A dry run creates no revision.
             revision = self.revision.filter(|_| !self.dry_run),
             peer = %self.peer,
+            comment = self.comment,
             "{message}"
         );
     }
 }
 
-/// Counts failed authentications.
+/// Counts refused requests.
 #[derive(Default)]
 pub(super) struct Refusals(parking_lot::Mutex<Window>);
 
@@ -60,19 +73,31 @@ struct Window {
 }
 
 impl Refusals {
-    /// Logs a failure, or counts it.
+    /// Logs a failed authentication, or counts it.
     pub(super) fn note(&self, peer: SocketAddr, method: &Method, path: &str, reason: &str) {
+        if let Some(suppressed) = self.admit() {
+            tracing::warn!(target: "dgate::audit", %peer, %method, path, reason, suppressed, "authentication refused");
+        }
+    }
+
+    /// Logs a read that the role does not allow, or counts it.
+    pub(super) fn note_forbidden(&self, peer: SocketAddr, method: &Method, path: &str, who: &str) {
+        if let Some(suppressed) = self.admit() {
+            tracing::warn!(target: "dgate::audit", who, %peer, %method, path, suppressed, "read refused");
+        }
+    }
+
+    /// The number of refusals that were not logged since the last one, if this one is logged.
+    fn admit(&self) -> Option<u64> {
         let mut window = self.0.lock();
         if window.since.is_none_or(|since| since.elapsed() >= WINDOW) {
             (window.since, window.written) = (Some(Instant::now()), 0);
         }
         if window.written >= REFUSALS {
             window.suppressed += 1;
-            return;
+            return None;
         }
         window.written += 1;
-        let suppressed = std::mem::take(&mut window.suppressed);
-        drop(window);
-        tracing::warn!(target: "dgate::audit", %peer, %method, path, reason, suppressed, "authentication refused");
+        Some(std::mem::take(&mut window.suppressed))
     }
 }

@@ -1,9 +1,9 @@
 //! Runs the work of the control plane on blocking threads, because it uses the disk and the compiler.
 
 use super::Shared;
-use super::auth::author;
+use super::auth::{Caller, caller};
 use super::problem::Refusal;
-use crate::control::{Applied, ChangeSet, Control, Options, Rejection};
+use crate::control::{Applied, ChangeSet, Control, Op, Options, Rejection};
 
 /// Waits for a read with `consistent=true` until this node has every change that the cluster has acknowledged.
 pub(super) async fn caught_up(shared: &Shared, asked: bool) -> Result<(), Refusal> {
@@ -19,16 +19,29 @@ pub(super) async fn commit(
     change: ChangeSet,
     options: Options,
 ) -> Result<Applied, Refusal> {
+    let caller = caller();
     let change = ChangeSet {
-        author: author(),
+        author: caller.name().to_owned(),
         ..change
     };
     let options = Options {
         // A restored backup is stored data.
         strict: !options.bypass_document_validation,
+        scope: caller.scope(),
         ..options
     };
-    change_by(shared, move |control| control.apply(change, &options)).await
+    let control = shared.gateway.control().clone();
+    off_the_runtime(move || {
+        let state = control.state();
+        let specs = change.ops.iter().filter_map(|op| match op {
+            Op::Put(spec, _) => Some(&**spec),
+            _ => None,
+        });
+        caller.keep_secrets(specs, &state)?;
+        drop(state);
+        veiled(&caller, control.apply(change, &options)).map_err(Refusal::from)
+    })
+    .await
 }
 
 /// Changes the state on a blocking thread, because compilation takes time.
@@ -36,8 +49,26 @@ pub(super) async fn change_by(
     shared: &Shared,
     change: impl FnOnce(&Control) -> Result<Applied, Rejection> + Send + 'static,
 ) -> Result<Applied, Refusal> {
-    let control = shared.gateway.control().clone();
-    off_the_runtime(move || change(&control)).await
+    let (control, caller) = (shared.gateway.control().clone(), caller());
+    off_the_runtime(move || veiled(&caller, change(&control))).await
+}
+
+/// The result of a change, without the names of resources that the caller does not see.
+pub(super) fn veiled(
+    caller: &Caller,
+    mut result: Result<Applied, Rejection>,
+) -> Result<Applied, Rejection> {
+    match &mut result {
+        Ok(applied) => {
+            applied.warnings.retain(|one| caller.sees(&one.key));
+            (applied.warnings.iter_mut()).for_each(|one| caller.veil(&mut one.detail));
+        }
+        Err(Rejection::Invalid(errors) | Rejection::Conflict(errors)) => {
+            (errors.iter_mut()).for_each(|error| caller.veil(&mut error.detail));
+        }
+        Err(_) => {}
+    }
+    result
 }
 
 /// Runs work that uses the disk or the compiler on a blocking thread, so that other requests do not wait for it.

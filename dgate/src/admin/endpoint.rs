@@ -28,10 +28,27 @@ pub(super) enum Access {
     Write,
 }
 
+/// Which roles may use an endpoint. Each entry of the table has one. In addition, a write needs an editor, and the parameter
+/// `namespace` of the query needs a grant for that namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Every caller, because the endpoint has nothing of a namespace.
+    Anyone,
+    /// Callers with a grant for the namespace in the path.
+    InPath,
+    /// Every caller, and the handler shows and changes only what the [`Caller`](super::auth::Caller) allows.
+    Filtered,
+    /// Callers without `namespaces`.
+    Unlimited,
+    /// The role `admin`.
+    Admins,
+}
+
 /// What the router checks before it calls a handler.
 #[derive(Clone, Copy)]
 pub(super) struct Rules {
     pub(super) access: Access,
+    pub(super) rule: Rule,
     /// Whether `dry_run=true` turns the write into a read. Other writes reject the flag.
     pub(super) has_dry_run: bool,
     /// Whether a node that has no state yet rejects the request.
@@ -40,9 +57,10 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(access: Access) -> Self {
+    pub(super) fn new(access: Access, rule: Rule) -> Self {
         Self {
             access,
+            rule,
             has_dry_run: false,
             needs_state: true,
             has_body: false,
@@ -146,7 +164,7 @@ impl Operation {
 macro_rules! endpoints {
     ($(
         $(#[doc = $summary:literal])?
-        $name:ident $(if $feature:literal)? = $method:ident $path:literal, $access:ident,
+        $name:ident $(if $feature:literal)? = $method:ident $path:literal, $access:ident($rule:ident),
         $($handler:ident)::+($query:ty $(, $body:ty)?) $(-> $response:ty)? $({ $($more:tt)* })?;
     )*) => {
         $(
@@ -178,7 +196,7 @@ macro_rules! endpoints {
                         any_method: false,
                         path: $name.path,
                         aliases: &[],
-                        rules: Rules::new(Access::$access),
+                        rules: Rules::new(Access::$access, Rule::$rule),
                         handler,
                         query: <$query as schemars::JsonSchema>::json_schema,
                         body: Content::Empty,

@@ -12,12 +12,14 @@ mod certificates;
 mod dashboard;
 mod endpoint;
 pub(crate) mod endpoints;
+mod etag;
 mod figures;
 mod listener;
 mod logs;
 pub(crate) mod messages;
 mod metrics;
 mod openapi;
+mod permission;
 mod pollers;
 mod problem;
 mod query;
@@ -29,6 +31,7 @@ mod sandbox;
 mod status;
 #[cfg(feature = "cli")]
 mod status_listener;
+mod stream;
 
 #[cfg(feature = "cli")]
 pub(crate) use certificates::{Configured, expiring as expiring_certificates};
@@ -248,6 +251,7 @@ impl Admin {
             refusals: Arc::default(),
             metrics: Metrics::install(),
             logs: self.logs.unwrap_or_default(),
+            followers: Default::default(),
             closed,
         };
         status.add_listener(Role::Admin, listener.address(), tls.is_some());
@@ -303,5 +307,6 @@ struct Shared {
     refusals: Arc<audit::Refusals>,
     metrics: Metrics,
     logs: LogRing,
+    followers: stream::Followers,
     closed: Closed,
 }

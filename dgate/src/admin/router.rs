@@ -1,9 +1,9 @@
 //! Builds the router from the [table of endpoints](super::endpoints). Each request passes the access rules, the
-//! authentication and [`guard`], in this order, also if its path or its method is unknown. The files of the
+//! authentication, the rule for roles and [`guard`], in this order, also if its path or its method is unknown. The files of the
 //! dashboard have no data, so they need no authentication.
 
 use super::blocking::caught_up;
-use super::endpoint::{Access, Handler, Operation, Rules};
+use super::endpoint::{Access, Handler, Operation, Rule, Rules};
 use super::problem::Refusal;
 use super::query::Flags;
 use super::{API, Shared, access, audit, endpoints};
@@ -57,7 +57,15 @@ pub(super) fn router(shared: Shared) -> Router {
             Access::Public => Access::Public,
             Access::Read | Access::Write => Access::Read,
         };
-        let others = by_method(Rules { access, ..rules }, wrong_method);
+        let rule = Rule::Anyone;
+        let others = by_method(
+            Rules {
+                access,
+                rule,
+                ..rules
+            },
+            wrong_method,
+        );
         for path in paths(&operation) {
             let route = routes.remove(&path);
             let route = route.unwrap_or_else(|| match operation.any_method {
@@ -69,11 +77,11 @@ pub(super) fn router(shared: Shared) -> Router {
     }
     #[cfg(feature = "js")]
     for path in super::dashboard::PATHS {
-        let others = by_method(Rules::new(Access::Read), wrong_method);
+        let others = by_method(Rules::new(Access::Read, Rule::Anyone), wrong_method);
         let route = axum::routing::get(dashboard).fallback(others);
         routes.insert(path.to_owned(), route);
     }
-    let router = Router::new().fallback(by_method(Rules::new(Access::Read), unknown));
+    let router = Router::new().fallback(by_method(Rules::new(Access::Read, Rule::Anyone), unknown));
     (routes.into_iter())
         .fold(router, |router, (path, route)| router.route(&path, route))
         .with_state(shared)
@@ -112,7 +120,7 @@ async fn serve(
         }
     };
     let poll = shared.status.poll_in(&req, peer);
-    let response = access::authenticated(&shared, peer, rules.access, dry_run, req, next).await;
+    let response = access::authenticated(&shared, peer, rules, dry_run, req, next).await;
     poll(response.status());
     response
 }
@@ -159,7 +167,7 @@ fn refused(config: &AdminConfig, rules: Rules, req: &Request, dry_run: bool) -> 
         return Some(Refusal::new(StatusCode::FORBIDDEN, "watch_only", detail));
     }
     if is_write && dry_run {
-        let detail = "this endpoint has no dry_run: use POST /api/v1/apply?dry_run=true";
+        let detail = "this endpoint has no dry_run, so nothing was done; POST /api/v1/apply?dry_run=true tries a bundle";
         return Some(Refusal::malformed(detail));
     }
     let length = req.headers().get(header::CONTENT_LENGTH);

@@ -76,6 +76,7 @@ impl StatusListener {
             refusals: Arc::default(),
             metrics: Metrics::install(),
             logs,
+            followers: Default::default(),
             closed: self.open.subscribe(),
         });
         Ok(())

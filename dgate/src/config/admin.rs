@@ -2,8 +2,9 @@
 //!
 //! Secrets are [`SecretText`]s, which appear neither in `{:?}` nor in a serialized configuration.
 
-use super::{Diagnostic, Limit, ListenAddr, Node, Size, join};
-use crate::input::address;
+use super::grants::{AdminGrant, AdminRole, HOST, HOST_EXPECTED, Rights};
+use super::{Diagnostic, Limit, ListenAddr, Node, Size, Value, join};
+use crate::input::{NAME, address};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,6 +91,38 @@ pub enum AdminAuth {
     Jwt(Jwt),
 }
 
+impl AdminAuth {
+    /// The rights of each user, key or grant, in their order, and the pointer of their list.
+    pub(crate) fn rights(&self) -> (&'static str, Vec<Rights<'_>>) {
+        macro_rules! of {
+            ($entries:expr) => {
+                ($entries.map(|entry| Rights {
+                    role: entry.role,
+                    namespaces: entry.namespaces.as_deref(),
+                    hosts: &entry.hosts,
+                }))
+                .collect()
+            };
+        }
+        match self {
+            Self::None => ("/admin/auth", Vec::new()),
+            Self::Basic { users } => ("/admin/auth/users", of!(users.iter())),
+            Self::Key { keys } => ("/admin/auth/keys", of!(keys.iter())),
+            Self::Jwt(jwt) => ("/admin/auth/grants", of!(jwt.grants.iter().flatten())),
+        }
+    }
+
+    /// The pointers of rights that contradict each other, with the reasons.
+    pub(crate) fn faults_of_rights(&self) -> Vec<(String, &'static str)> {
+        let (list, all) = self.rights();
+        let faults = all.iter().enumerate().filter_map(|(at, rights)| {
+            let (field, detail) = rights.fault()?;
+            Some((format!("{list}/{at}/{field}"), detail))
+        });
+        faults.collect()
+    }
+}
+
 /// A user of the Admin API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -108,6 +141,17 @@ pub struct AdminUser {
         "writeOnly" = true
     ))]
     pub password_hash: SecretText,
+    /// `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and otherwise `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<AdminRole>,
+    /// The only namespaces that it can read and write. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1), inner(regex(pattern = NAME)))]
+    pub namespaces: Option<Vec<String>>,
+    /// Hosts that the domains of `namespaces` may have, such as `*.shop.example.com`. Without them, it cannot write domains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("items" = {"type": "string", "pattern": HOST, "x-expect": HOST_EXPECTED}))]
+    pub hosts: Vec<String>,
 }
 
 /// A key of the Admin API.
@@ -128,6 +172,17 @@ pub struct AdminKey {
         "writeOnly" = true
     ))]
     pub key: SecretText,
+    /// `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and otherwise `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<AdminRole>,
+    /// The only namespaces that it can read and write. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1), inner(regex(pattern = NAME)))]
+    pub namespaces: Option<Vec<String>>,
+    /// Hosts that the domains of `namespaces` may have, such as `*.shop.example.com`. Without them, it cannot write domains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("items" = {"type": "string", "pattern": HOST, "x-expect": HOST_EXPECTED}))]
+    pub hosts: Vec<String>,
 }
 
 impl AdminKey {
@@ -136,6 +191,9 @@ impl AdminKey {
         Self {
             name: name.into(),
             key: SecretText::new(key),
+            role: None,
+            namespaces: None,
+            hosts: Vec::new(),
         }
     }
 }
@@ -166,6 +224,10 @@ pub struct Jwt {
     /// Required `iss` of a token. By default, any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
+    /// Roles by claim. A token has all grants that match it, and gets 403 if none does. By default, every token is an `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1))]
+    pub grants: Option<Vec<AdminGrant>>,
 }
 
 /// Signature algorithm of a token.
@@ -232,6 +294,19 @@ impl AdminConfig {
         let auth = "/admin/auth";
         let mut wrong =
             |pointer: String, detail: &str| errors.push(node.diagnose(&pointer, detail));
+        for (pointer, detail) in self.auth.faults_of_rights() {
+            wrong(pointer, detail);
+        }
+        // A field whose items are commented out must not make an admin.
+        let (list, entries) = self.auth.rights();
+        let limits = (0..entries.len())
+            .flat_map(|at| ["role", "namespaces"].map(|field| format!("{list}/{at}/{field}")));
+        for pointer in limits.chain([join(auth, "grants")]) {
+            if (node.at(&pointer)).is_some_and(|field| matches!(field.value, Value::Null)) {
+                let detail = "this field is empty: give it a value, or remove it for its default";
+                wrong(pointer, detail);
+            }
+        }
         match &self.auth {
             AdminAuth::None => {
                 if let Some(address) = self.listen.get().filter(|a| !a.is_loopback()) {

@@ -35,12 +35,14 @@ pub(crate) use bridge::coding::decoded;
 pub(crate) use builtins::fuzz;
 #[cfg(feature = "cli")]
 pub(crate) use builtins::node_modules;
+#[cfg(feature = "cli")]
+pub(crate) use compile::compile_alone;
 pub use compile::files::LoadError;
 #[cfg(feature = "cli")]
 pub(crate) use compile::files::{InFile, beside, family, read_module, unnameable};
+#[cfg(feature = "admin")]
+pub(crate) use compile::siblings;
 pub use compile::{Engine, Fault, Modules, Source};
-#[cfg(feature = "cli")]
-pub(crate) use compile::{compile_alone, siblings};
 pub use engine::failure::Limit;
 pub(crate) use engine::metrics::ModuleMetrics;
 #[cfg(feature = "admin")]

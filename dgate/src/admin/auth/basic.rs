@@ -1,7 +1,8 @@
 //! Authentication by user name and password.
 
-use super::{Denied, credential};
+use super::{Caller, Denied, credential};
 use crate::config::{AdminUser, Diagnostic, Span};
+use crate::ledger::Grant;
 use dgate_core::password::{self, Limits, Verdict, Verifier};
 use http::HeaderMap;
 use std::collections::HashMap;
@@ -17,15 +18,16 @@ const MAX_PASSWORD: usize = 1024;
 
 /// The users of the Admin API.
 pub(in crate::admin) struct Basic {
-    /// The password hashes by user name.
-    users: HashMap<String, String>,
+    /// The password hashes and callers by user name.
+    users: HashMap<String, (String, Caller)>,
     /// Verified for unknown users, so that they take the same time as known ones.
     decoy: String,
     verifier: Verifier,
 }
 
 impl Basic {
-    pub(super) fn new(users: &[AdminUser]) -> Result<Self, Vec<Diagnostic>> {
+    /// `grants` has one item for each user.
+    pub(super) fn new(users: &[AdminUser], grants: Vec<Grant>) -> Result<Self, Vec<Diagnostic>> {
         let wrong = |(at, user): (usize, &AdminUser)| {
             let detail = password::check(user.password_hash.reveal()).err()?;
             let pointer = format!("/admin/auth/users/{at}/password_hash");
@@ -36,17 +38,18 @@ impl Basic {
             return Err(errors);
         }
         let hash = |user: &AdminUser| user.password_hash.reveal().to_owned();
+        let entry = |(user, grant): (&AdminUser, Grant)| {
+            let caller = Caller::new(&user.username, vec![grant]);
+            (user.username.clone(), (hash(user), caller))
+        };
         Ok(Self {
             decoy: users.first().map(hash).unwrap_or_default(),
-            users: users
-                .iter()
-                .map(|user| (user.username.clone(), hash(user)))
-                .collect(),
+            users: users.iter().zip(grants).map(entry).collect(),
             verifier: Verifier::new(LIMITS),
         })
     }
 
-    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<String, Denied> {
+    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
         let text = credential(headers, "basic").ok_or(Denied::Unauthenticated("no credential"))?;
         let Some((user, password)) = password::of_header(text.as_bytes()) else {
             return Err(Denied::Unauthenticated("malformed credential"));
@@ -55,15 +58,12 @@ impl Basic {
             return Err(Denied::Unauthenticated("password too long"));
         }
         let found = self.users.get(&user);
-        let hash = found.unwrap_or(&self.decoy);
-        match self
-            .verifier
-            .verify(hash, password, found.is_some(), 0)
-            .await
-        {
-            Verdict::Right => Ok(user),
-            Verdict::Wrong => Err(Denied::Unauthenticated("wrong username or password")),
-            Verdict::Busy => Err(Denied::Unavailable("too many passwords are being checked")),
+        let hash = found.map_or(&self.decoy, |(hash, _)| hash);
+        let verdict = self.verifier.verify(hash, password, found.is_some(), 0);
+        match (verdict.await, found) {
+            (Verdict::Right, Some((_, caller))) => Ok(caller.clone()),
+            (Verdict::Busy, _) => Err(Denied::Unavailable("too many passwords are being checked")),
+            _ => Err(Denied::Unauthenticated("wrong username or password")),
         }
     }
 }

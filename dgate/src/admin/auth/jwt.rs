@@ -1,12 +1,13 @@
 //! Authentication by JSON Web Token. The configuration sets the algorithm, so a token cannot select `none`, and a public key
 //! is never used as a shared secret (RFC 8725 §3.1).
 
-use super::{Denied, credential};
-use crate::config::{Diagnostic, Jwt, JwtAlgorithm, Span};
+use super::{Caller, Denied, credential};
+use crate::config::{AdminGrant, Diagnostic, Jwt, JwtAlgorithm, Span};
+use crate::ledger::Grant;
 use dgate_core::jwt::{Algorithm, Issuer, Key, Refresh, Refused, Rules};
 use dgate_core::units;
 use http::HeaderMap;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::time::Duration;
 
 /// The tolerated difference between the clocks of the issuer and the gateway.
@@ -20,10 +21,15 @@ const REFRESH: Refresh = Refresh {
 const MAX_NAME: usize = 256;
 
 /// The accepted tokens.
-pub(in crate::admin) struct Tokens(Issuer);
+pub(in crate::admin) struct Tokens {
+    issuer: Issuer,
+    /// Each grant with its condition. `None` makes every token an admin.
+    grants: Option<Vec<(AdminGrant, Grant)>>,
+}
 
 impl Tokens {
-    pub(super) fn new(config: &Jwt) -> Result<Self, Diagnostic> {
+    /// `grants` has one item for each of the configuration.
+    pub(super) fn new(config: &Jwt, grants: Vec<Grant>) -> Result<Self, Diagnostic> {
         let wrong = |field: &str, detail: &str| {
             Diagnostic::new(format!("/admin/auth/{field}"), Span::NONE, detail)
         };
@@ -57,13 +63,15 @@ impl Tokens {
                 ));
             }
         };
-        Ok(Self(issuer))
+        let conditions = config.grants.clone();
+        let grants = conditions.map(|all| all.into_iter().zip(grants).collect());
+        Ok(Self { issuer, grants })
     }
 
-    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<String, Denied> {
+    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
         let token =
             credential(headers, "bearer").ok_or(Denied::Unauthenticated("no credential"))?;
-        let claims = self.0.verify(token.as_bytes()).await;
+        let claims = self.issuer.verify(token.as_bytes()).await;
         let claims = claims.map_err(|refused| match refused {
             Refused::Rejected(why) => Denied::Unauthenticated(why.text()),
             Refused::Unavailable => {
@@ -78,7 +86,33 @@ impl Tokens {
         };
         name.retain(|c| !c.is_control());
         name.truncate(name.floor_char_boundary(MAX_NAME));
-        Ok(name)
+        let Some(grants) = &self.grants else {
+            return Ok(Caller::admin(&name));
+        };
+        let own = grants.iter().filter(|(wanted, _)| has(&claims, wanted));
+        let own = own.map(|(_, grant)| grant.clone());
+        Ok(Caller::new(&name, own.collect()))
+    }
+}
+
+/// Whether a token has the claim of a grant. The name of a claim may itself have dots, as the URLs of Auth0 do.
+fn has(claims: &Map<String, Value>, AdminGrant { claim, value, .. }: &AdminGrant) -> bool {
+    let nested = || {
+        let mut steps = claim.split('.');
+        let first = claims.get(steps.next()?)?;
+        steps.try_fold(first, |object, step| object.get(step))
+    };
+    let is_wanted = |item: &Value| match item {
+        Value::String(text) => text == value,
+        Value::Number(number) => number.to_string() == *value,
+        Value::Bool(flag) => value.parse() == Ok(*flag),
+        _ => false,
+    };
+    match claims.get(claim).or_else(nested) {
+        Some(Value::Array(items)) => items.iter().any(is_wanted),
+        // RFC 8693 section 4.2.
+        Some(Value::String(words)) if claim == "scope" => words.split(' ').any(|one| one == value),
+        one => one.is_some_and(is_wanted),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Authentication by key, in `X-DGate-Key` or as a bearer token. A key is compared with all configured keys in constant
 //! time, so the duration reveals nothing about them.
 
-use super::{Denied, credential};
+use super::{Caller, Denied, credential};
 use crate::config::{AdminKey, Diagnostic, Span};
+use crate::ledger::Grant;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use http::HeaderMap;
@@ -10,11 +11,12 @@ use http::HeaderMap;
 /// Shorter keys could be guessed.
 const MIN_LENGTH: usize = 16;
 
-/// The names and digests of the keys.
-pub(in crate::admin) struct Keys(Vec<(String, Digest)>);
+/// The callers, with the digests of their keys.
+pub(in crate::admin) struct Keys(Vec<(Caller, Digest)>);
 
 impl Keys {
-    pub(super) fn new(keys: &[AdminKey]) -> Result<Self, Vec<Diagnostic>> {
+    /// `grants` has one item for each key.
+    pub(super) fn new(keys: &[AdminKey], grants: Vec<Grant>) -> Result<Self, Vec<Diagnostic>> {
         // The schema does not check keys that a program sets.
         let short = keys.iter().enumerate().filter_map(|(at, key)| {
             let pointer = format!("/admin/auth/keys/{at}/key");
@@ -26,16 +28,16 @@ impl Keys {
         if !errors.is_empty() {
             return Err(errors);
         }
-        let digested = |key: &AdminKey| {
+        let digested = |(key, grant): (&AdminKey, Grant)| {
             (
-                key.name.clone(),
+                Caller::new(&key.name, vec![grant]),
                 digest(&SHA256, key.key.reveal().as_bytes()),
             )
         };
-        Ok(Self(keys.iter().map(digested).collect()))
+        Ok(Self(keys.iter().zip(grants).map(digested).collect()))
     }
 
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<String, Denied> {
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
         let given = match headers.get("x-dgate-key") {
             Some(key) => Some(key.as_bytes()),
             None => credential(headers, "bearer").map(str::as_bytes),
@@ -43,9 +45,9 @@ impl Keys {
         let given = given.ok_or(Denied::Unauthenticated("no credential"))?;
         let given = digest(&SHA256, given);
         let mut found = None;
-        for (name, key) in &self.0 {
+        for (caller, key) in &self.0 {
             if verify_slices_are_equal(key.as_ref(), given.as_ref()).is_ok() {
-                found = Some(name);
+                found = Some(caller);
             }
         }
         found.cloned().ok_or(Denied::Unauthenticated("wrong key"))

@@ -1,14 +1,20 @@
 //! Authentication of the Admin API (`admin.auth`).
 //!
-//! [`Auth::check`] returns the name of the caller, which revisions have as their author. [`author()`] returns it
-//! within the call. The reason of a rejection goes to the audit log only.
+//! [`Auth::check`] returns the [`Caller`], whose name revisions have as their author. [`caller()`] returns it within
+//! the call. The reason of a rejection goes to the audit log only.
 
 mod basic;
+mod caller;
 mod jwt;
 mod key;
+mod secrets;
+mod veil;
+
+pub(super) use caller::Caller;
 
 use super::problem::Refusal;
-use crate::config::{AdminAuth, Diagnostic};
+use crate::config::{AdminAuth, Diagnostic, Span};
+use crate::ledger::Grant;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
 
@@ -16,15 +22,17 @@ use http::{HeaderMap, StatusCode, header};
 const ANYONE: &str = "admin";
 
 tokio::task_local! {
-    /// The caller: the name of a user or key, or the `sub` of a token.
-    pub(super) static AUTHOR: String;
+    pub(super) static CALLER: Caller;
 }
 
-/// The caller of the present request. It is not available in other tasks and threads.
+/// The caller of the present request. In other tasks and threads, it is one without any grant.
+pub(super) fn caller() -> Caller {
+    (CALLER.try_with(Caller::clone)).unwrap_or_else(|_| Caller::new(ANYONE, Vec::new()))
+}
+
+/// The name of the [`caller`].
 pub(super) fn author() -> String {
-    AUTHOR
-        .try_with(String::clone)
-        .unwrap_or_else(|_| ANYONE.to_owned())
+    caller().name().to_owned()
 }
 
 /// The reason why a request is rejected.
@@ -51,13 +59,26 @@ impl Auth {
     /// # Errors
     /// Invalid fields that the schema does not detect, with pointers into the configuration file.
     pub(super) fn new(config: &AdminAuth) -> Result<Self, Vec<Diagnostic>> {
+        // Nothing has checked the values that a program sets.
+        let faults = config.faults_of_rights().into_iter();
+        let faults = faults.map(|(pointer, detail)| Diagnostic::new(pointer, Span::NONE, detail));
+        let faults: Vec<_> = faults.collect();
+        if !faults.is_empty() {
+            return Err(faults);
+        }
+        let grants = config.rights().1.into_iter().map(|rights| Grant {
+            role: rights.role(),
+            namespaces: (rights.namespaces).map(|names| names.iter().cloned().collect()),
+            hosts: rights.hosts.to_vec(),
+        });
+        let grants = grants.collect();
         match config {
             AdminAuth::None => Ok(Self::None),
             AdminAuth::Basic { users } => {
-                basic::Basic::new(users).map(|b| Self::Basic(Box::new(b)))
+                basic::Basic::new(users, grants).map(|b| Self::Basic(Box::new(b)))
             }
-            AdminAuth::Key { keys } => key::Keys::new(keys).map(Self::Key),
-            AdminAuth::Jwt(jwt) => jwt::Tokens::new(jwt)
+            AdminAuth::Key { keys } => key::Keys::new(keys, grants).map(Self::Key),
+            AdminAuth::Jwt(jwt) => jwt::Tokens::new(jwt, grants)
                 .map(|t| Self::Jwt(Box::new(t)))
                 .map_err(|e| vec![e]),
         }
@@ -69,9 +90,9 @@ impl Auth {
     }
 
     /// Authenticates a request.
-    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<String, Denied> {
+    pub(super) async fn check(&self, headers: &HeaderMap) -> Result<Caller, Denied> {
         match self {
-            Self::None => Ok(ANYONE.to_owned()),
+            Self::None => Ok(Caller::admin(ANYONE)),
             Self::Basic(basic) => basic.check(headers).await,
             Self::Key(keys) => keys.check(headers),
             Self::Jwt(tokens) => tokens.check(headers).await,

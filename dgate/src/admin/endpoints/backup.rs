@@ -1,4 +1,4 @@
-//! A backup: the whole state with its sensitive fields, encrypted, for everybody with write access.
+//! A backup: the whole state with its sensitive fields, encrypted, for admins.
 //!
 //! A backup in one piece contains a bundle. A streamed one contains lines of JSON: first the bundle without documents,
 //! then one line for each document.
@@ -23,8 +23,8 @@ use zeroize::Zeroizing;
 /// whole state in memory.
 static TURN: Semaphore = Semaphore::const_new(1);
 
-/// This is a write, although it changes nothing. It therefore needs write access, is rejected with `watch_only`, is in
-/// the audit log, and is not cached. A user with write access could also read every secret through a module.
+/// This is a write, although it changes nothing. It is therefore rejected with `watch_only`, is in the audit log, and is
+/// not cached.
 pub(super) async fn backup(call: Call<BackupQuery, Backup>) -> Answer {
     let passphrase = Zeroizing::new(call.body()?.passphrase);
     let Ok(turn) = TURN.try_acquire() else {

@@ -1,5 +1,6 @@
 //! The endpoints for certificates: their state, and renewals on request.
 
+use crate::admin::auth::caller;
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::certificates::{all, pem};
@@ -7,7 +8,9 @@ use crate::admin::messages::{CertificateStatus, Certificates};
 use crate::admin::problem::Refusal;
 
 pub(super) async fn list(call: Call) -> Answer<Certificates> {
-    let items = off_the_runtime(move || Answer::Ok(all(&call.shared.gateway))).await?;
+    let mut items = off_the_runtime(move || Answer::Ok(all(&call.shared.gateway))).await?;
+    let caller = caller();
+    items.retain(|item| caller.sees_namespace(&item.namespace));
     Ok(Certificates { items })
 }
 
@@ -19,11 +22,16 @@ async fn named(call: &Call) -> Answer<CertificateStatus> {
             .trim_end_matches('.')
             .to_ascii_lowercase(),
     );
+    let caller = caller();
     off_the_runtime(move || {
-        let found = all(&gateway).into_iter().find(|item| item.name == name);
-        found.ok_or_else(|| {
+        // Domains of several namespaces can have the same name.
+        let named = all(&gateway).into_iter().filter(|item| item.name == name);
+        let found = named.min_by_key(|item| !caller.sees_namespace(&item.namespace));
+        let found = found.ok_or_else(|| {
             Refusal::not_found(format!("`{name}` is not in the list of certificates"))
-        })
+        })?;
+        caller.require_namespace(&found.namespace, format_args!("certificate `{name}`"))?;
+        Answer::Ok(found)
     })
     .await
 }

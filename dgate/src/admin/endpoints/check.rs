@@ -1,7 +1,8 @@
 //! `/api/v1/check/{kind}`: a dry run of one resource that reports each error at its line, for editors.
 
 use super::resources::kind;
-use crate::admin::blocking::off_the_runtime;
+use crate::admin::auth::{Caller, caller};
+use crate::admin::blocking::{off_the_runtime, veiled};
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{Checked, Finding, Position};
 use crate::admin::problem::Refusal;
@@ -23,17 +24,23 @@ pub(super) async fn check(call: Call) -> Answer<Checked> {
         return Err(Refusal::new(StatusCode::FORBIDDEN, "watch_only", detail));
     }
     let (control, format, bytes) = (call.control(), call.format(), call.bytes);
-    let turn = TURN.acquire().await;
+    let (caller, turn) = (caller(), TURN.acquire().await);
     off_the_runtime(move || {
         let _turn = turn;
         let text = text::decode(&bytes);
         let text = text.map_err(|error| Refusal::malformed(format!("the body: {error}")))?;
-        checked(&control, kind, &text, format)
+        checked(&control, &caller, kind, &text, format)
     })
     .await
 }
 
-fn checked(control: &Control, kind: Kind, text: &str, format: Format) -> Answer<Checked> {
+fn checked(
+    control: &Control,
+    caller: &Caller,
+    kind: Kind,
+    text: &str,
+    format: Format,
+) -> Answer<Checked> {
     let invalid = |errors: Vec<Diagnostic>| Checked {
         errors: told(&errors).into_iter().map(finding).collect(),
         ..Checked::default()
@@ -47,6 +54,8 @@ fn checked(control: &Control, kind: Kind, text: &str, format: Format) -> Answer<
         Err(errors) => return Ok(invalid(errors)),
     };
     let key = spec.key();
+    caller.require_sight(&key)?;
+    caller.keep_secrets([&spec], &control.state())?;
     let mut checked = Checked {
         key: Some(key.path()),
         resource: Some(spec.to_json()),
@@ -56,13 +65,14 @@ fn checked(control: &Control, kind: Kind, text: &str, format: Format) -> Answer<
     let options = Options {
         dry_run: true,
         strict: true,
+        scope: caller.scope(),
         ..Options::default()
     };
     let apply = || control.apply(ChangeSet::put(spec), &options);
     // The top level of a half-written module may print a secret of its `env`, and would do so at each pause in typing.
     #[cfg(feature = "js")]
     let apply = || crate::js::quietly(apply);
-    match apply() {
+    match veiled(caller, apply()) {
         Ok(applied) => {
             let warnings = applied.warnings.iter();
             checked.warnings = warnings.map(|one| warning(one, &key)).collect();

@@ -1,5 +1,6 @@
 //! The endpoints for the cluster: what its nodes do, and who belongs to it.
 
+use crate::admin::auth::caller;
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{ClusterNode, NoQuery};
 use crate::admin::problem::Refusal;
@@ -15,7 +16,13 @@ fn none() -> Refusal {
 
 pub(super) async fn status(call: Call) -> Answer {
     let cluster = call.shared.gateway.cluster().ok_or_else(none)?;
-    Ok(Json(cluster.status().await).into_response())
+    let (mut status, caller) = (cluster.status().await, caller());
+    // A node that cannot compile the state names the resource.
+    let nodes = status["nodes"].as_array_mut().into_iter().flatten();
+    for node in nodes.filter(|node| !caller.sees_all() && node["problem"].is_string()) {
+        node["problem"] = "the node does not work normally: ask an admin".into();
+    }
+    Ok(Json(status).into_response())
 }
 
 pub(super) async fn change(call: Call<NoQuery, ClusterNode>) -> Answer {

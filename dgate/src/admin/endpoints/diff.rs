@@ -1,6 +1,7 @@
 //! The endpoint for the diff of a rollout: how the responses of its two versions differ in the step `shadow`.
 
 use super::rollouts;
+use crate::admin::auth::caller;
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{
@@ -13,8 +14,8 @@ use dgate_core::shadow::SKIPS;
 use std::cmp::Reverse;
 
 pub(super) async fn get(call: Call<DiffQuery>) -> Answer<RolloutDiff> {
-    let (control, id) = (call.control(), rollouts::id(&call)?);
-    let rollout = off_the_runtime(move || rollouts::find(&control, id)).await?;
+    let (control, id, caller) = (call.control(), rollouts::id(&call)?, caller());
+    let rollout = off_the_runtime(move || rollouts::find(&control, &caller, id)).await?;
     if !rollout.settings.steps.contains(&Step::Shadow) {
         return Err(Refusal::not_found(format!(
             "rollout {id} has no diff, because it has no step `shadow`: start one with steps such as `shadow,10%,50%`"

@@ -1,5 +1,6 @@
 //! Says what the gateway would do with a request. This file turns the URL into the request that a client would send.
 
+use crate::admin::auth::{Caller, caller};
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{Explain, Explanation, NoQuery};
@@ -36,8 +37,22 @@ pub(super) async fn explain(call: Call<NoQuery, Explain>) -> Answer<Explanation>
     };
     let (gateway, port, server_name) = (call.shared.gateway.clone(), url.port, url.server_name);
     // The search for near misses reads all routes.
-    off_the_runtime(move || Answer::Ok(gateway.explain(req, peer, port, server_name.as_deref())))
-        .await
+    let explain = move || Answer::Ok(gateway.explain(req, peer, port, server_name.as_deref()));
+    visible(off_the_runtime(explain).await?, &caller())
+}
+
+/// Refuses the explanation for a host of another team, and removes the near misses in other namespaces.
+fn visible(mut report: Explanation, caller: &Caller) -> Answer<Explanation> {
+    if let Some(namespace) = &report.namespace {
+        let host = format!("the host `{}`", report.request.host);
+        caller.require_namespace(namespace, host)?;
+    }
+    let listed = report.other_routes.len();
+    (report.other_routes).retain(|route| caller.sees_namespace(&route.namespace));
+    if report.other_routes.len() < listed {
+        report.other_routes_omitted = 0;
+    }
+    Ok(report)
 }
 
 /// The parts of a URL that a client sends. Dot segments and escapes stay as they are written.

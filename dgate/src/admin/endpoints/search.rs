@@ -1,6 +1,7 @@
 //! Finds resources by their names and tags, and by their references to each other.
 
 use super::resources::{absent, kind};
+use crate::admin::auth::caller;
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::messages::{
@@ -33,12 +34,13 @@ pub(super) async fn search(call: Call<SearchQuery>) -> Answer<SearchResults> {
         let detail = format!("the query: q has more than {WORDS} words");
         return Err(Refusal::malformed(detail));
     }
+    let caller = caller();
     let work = move || -> Answer<SearchResults> {
         let wanted = Wanted::of(&text);
         let (mut items, mut counts, mut more) = (Vec::new(), BTreeMap::new(), false);
         for (key, stored) in state.all() {
             let elsewhere = (query.namespace.as_ref()).is_some_and(|name| *name != key.namespace);
-            if elsewhere || !wanted.matches(key, &stored.spec) {
+            if elsewhere || !caller.sees(key) || !wanted.matches(key, &stored.spec) {
                 continue;
             }
             *counts.entry(key.kind.singular()).or_default() += 1;
@@ -65,6 +67,7 @@ pub(super) async fn references(call: Call<ReferencesQuery>) -> Answer<References
     let missing = || Refusal::malformed("the query: missing field `key`");
     let key = key_at(kind, &call.query.key.ok_or_else(missing)?)
         .ok_or_else(|| Refusal::not_found("a key is NAMESPACE/NAME, or the name of a namespace"))?;
+    caller().require_sight(&key)?;
     let work = move || -> Answer<References> {
         let stored = state.get(&key).ok_or_else(|| absent(&key))?;
         let needed = ledger::references(&stored.spec);

@@ -3,6 +3,7 @@
 //! [`dgate_core::metrics::watched`]), so a request does not slow it down. The figures of recent requests come from
 //! the [`History`].
 
+use crate::admin::auth::{Caller, caller};
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
 use crate::admin::figures::History;
@@ -14,18 +15,23 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 pub(super) async fn figures(call: Call) -> Answer<RecentFigures> {
-    let history = call.shared.status.history()?.clone();
-    off_the_runtime(move || Answer::Ok(history.report().figures.clone())).await
+    let (history, caller) = (call.shared.status.history()?.clone(), caller());
+    off_the_runtime(move || Answer::Ok(history.report(&caller).figures.clone())).await
 }
 
 pub(super) async fn stats(call: Call) -> Answer<Stats> {
-    let history = call.shared.status.history()?.clone();
-    off_the_runtime(move || Answer::Ok(all(&history))).await
+    let (history, caller) = (call.shared.status.history()?.clone(), caller());
+    off_the_runtime(move || Answer::Ok(all(&history, &caller))).await
 }
 
 /// The time grows with the number of routes.
-fn all(history: &History) -> Stats {
-    let figures = history.report().figures.clone();
+fn all(history: &History, caller: &Caller) -> Stats {
+    let figures = history.report(caller).figures.clone();
+    let tallies = |subject| {
+        let mut all = tallies(subject);
+        all.retain(|(names, _)| caller.sees_namespace(&names[0]));
+        all
+    };
     let mut namespaces: BTreeMap<Arc<str>, Counts> = BTreeMap::new();
     let mut routes: BTreeMap<([Arc<str>; 2], Option<u64>), Counts> = BTreeMap::new();
     let mut services: BTreeMap<[Arc<str>; 2], Counts> = BTreeMap::new();
@@ -54,7 +60,8 @@ fn all(history: &History) -> Stats {
         }
         add(routes.entry(([namespace, route], rollout)).or_default());
     }
-    let states: BTreeMap<Names, Seen> = watched().into_iter().collect();
+    let mut states: BTreeMap<Names, Seen> = watched().into_iter().collect();
+    states.retain(|names, _| caller.sees_namespace(&names[0]));
     for [namespace, service, endpoint] in states.keys() {
         if endpoint.is_empty() {
             services

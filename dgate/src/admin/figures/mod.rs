@@ -5,6 +5,7 @@ mod window;
 
 pub(super) use window::Report;
 
+use super::auth::Caller;
 use super::messages::WindowFigures;
 use dgate_core::metrics::Reader;
 use parking_lot::Mutex;
@@ -70,14 +71,17 @@ impl History {
         *report = Arc::new(window.report(now));
     }
 
-    /// The current figures. This may block for some milliseconds.
-    pub(super) fn report(&self) -> Arc<Report> {
+    /// The current figures, as the caller sees them. This may block for some milliseconds.
+    pub(super) fn report(&self, caller: &Caller) -> Arc<Report> {
         let (window, report) = &mut *self.state.lock();
         if window.active_routes() <= FEW_ROUTES {
             self.collect(window);
             *report = Arc::new(window.report(Instant::now()));
         }
-        report.clone()
+        match caller.visible() {
+            Some(namespaces) => Arc::new(window.report_of(&namespaces, Instant::now())),
+            None => report.clone(),
+        }
     }
 
     /// The figures of a route, if it has had requests in the last five minutes.

@@ -8,7 +8,7 @@ use crate::admin::messages::{
 use crate::resource::rfc3339;
 use dgate_core::metrics::{Latencies, Names, Traffic};
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use time::OffsetDateTime;
@@ -169,9 +169,36 @@ impl Window {
     }
 
     pub(super) fn report(&self, now: Instant) -> Report {
-        let sums = self.sums();
+        let total = WindowFigures {
+            upstream_errors: Some(self.upstream_errors.iter().sum()),
+            ..self.total.figures(self.length(now))
+        };
+        let history = self.history.iter().cloned().collect();
+        self.report_with(&self.sums(), total, history, now)
+    }
+
+    /// The report on the routes of some namespaces. Only the whole gateway has a history and a count of upstream errors.
+    pub(super) fn report_of(&self, namespaces: &BTreeSet<String>, now: Instant) -> Report {
+        let (mut sums, mut total) = (Vec::new(), Periods::default());
+        for (route, periods) in &self.routes {
+            if namespaces.contains(&*route[0]) {
+                sums.push((route, periods.sum()));
+                total.counts[0].add(periods.sum());
+                total.latencies.extend_from_slice(&periods.latencies);
+            }
+        }
+        self.report_with(&sums, total.figures(self.length(now)), Vec::new(), now)
+    }
+
+    fn report_with(
+        &self,
+        sums: &[(&Route, Counts)],
+        total: WindowFigures,
+        history: Vec<HistoryStep>,
+        now: Instant,
+    ) -> Report {
         let list = |limit, score: fn(&Counts) -> u64| {
-            let found = highest(&sums, limit, score);
+            let found = highest(sums, limit, score);
             let items = found.items.iter().filter_map(|route| {
                 Some(RouteFigures {
                     namespace: route[0].to_string(),
@@ -182,12 +209,9 @@ impl Window {
             Shortened::of(items, found.items.len() + found.omitted)
         };
         let figures = RecentFigures {
-            total: WindowFigures {
-                upstream_errors: Some(self.upstream_errors.iter().sum()),
-                ..self.total.figures(self.length(now))
-            },
+            total,
             step_seconds: STEP.as_secs(),
-            history: self.history.iter().cloned().collect(),
+            history,
             busiest: list(LISTED, |sum| sum.requests),
             failing: list(LISTED, |sum| sum.errors),
         };

@@ -6,7 +6,7 @@ use crate::admin::messages::{Level, LogQuery, StatusPattern};
 use dgate_core::layer::trace::access::{AccessRecord, Text};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -159,6 +159,8 @@ pub(super) struct Filter {
     texts: [Option<(String, String)>; NAMES.len()],
     status: Option<StatusPattern>,
     level: Level,
+    /// The only namespaces that the reader sees. Lines without one may be about any.
+    visible: Option<BTreeSet<String>>,
 }
 
 impl Filter {
@@ -175,7 +177,17 @@ impl Filter {
             texts: texts.map(|text| text.as_ref().map(|text| (text.clone(), quoted(text)))),
             status: query.status.clone(),
             level: query.level.unwrap_or(Level::Trace),
+            visible: None,
         }
+    }
+
+    pub(super) fn within(self, visible: Option<BTreeSet<String>>) -> Self {
+        Self { visible, ..self }
+    }
+
+    fn shows(&self, namespace: &[u8]) -> bool {
+        let has = |all: &BTreeSet<_>| str::from_utf8(namespace).is_ok_and(|it| all.contains(it));
+        self.visible.as_ref().is_none_or(has)
     }
 
     fn takes(&self, line: &Line) -> bool {
@@ -192,6 +204,8 @@ impl Filter {
                 let mut texts = self.texts.iter().zip(&names.texts);
                 texts.all(|(wanted, at)| wanted.as_ref().is_none_or(|it| it.1 == value(at)))
                     && status.is_none_or(|wanted| wanted.matches(value(&names.status)))
+                    // The name of a namespace needs no escapes.
+                    && self.shows(value(&names.texts[0]).trim_matches('"').as_bytes())
             }
             #[cfg(feature = "cli")]
             Content::Access(record) => {
@@ -208,6 +222,7 @@ impl Filter {
                 texts.all(|(wanted, value)| {
                     (wanted.as_ref()).is_none_or(|it| Some(it.0.as_bytes()) == value)
                 }) && status.is_none_or(|wanted| wanted.matches(digits.format(record.status())))
+                    && self.shows(record.raw(Text::Namespace).unwrap_or_default())
             }
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct RecentFigures {
     pub(crate) total: WindowFigures,
     /// The time between two items of `history`.
     pub(crate) step_seconds: u64,
-    /// Up to 15 minutes, oldest first.
+    /// Up to 15 minutes, oldest first. Empty for a caller with `namespaces`.
     pub(crate) history: Vec<HistoryStep>,
     /// The routes with the most requests in the last five minutes.
     pub(crate) busiest: Shortened<RouteFigures>,
@@ -48,7 +48,7 @@ pub(crate) struct WindowFigures {
     pub(crate) client_errors: u64,
     /// The share of `errors`, from 0 to 1. Null without requests.
     pub(crate) error_rate: Option<f64>,
-    /// Attempts without a response or with a 5xx status, also if a retry has succeeded. Not for a single route.
+    /// Attempts without a response or with a 5xx status, also if a retry has succeeded. Only for the whole gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upstream_errors: Option<u64>,
     #[serde(flatten)]

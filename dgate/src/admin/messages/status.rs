@@ -53,8 +53,21 @@ pub(crate) struct StatusCaller {
     pub(crate) name: String,
     #[schemars(extend("enum" = ["none", "basic", "key", "jwt"]))]
     pub(crate) auth: String,
-    /// False with `admin.watch_only`.
+    /// False for a `viewer`, and with `admin.watch_only`.
     pub(crate) can_write: bool,
+    /// What the caller may do. Only a token can have several grants.
+    #[serde(default)]
+    pub(crate) grants: Vec<StatusGrant>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct StatusGrant {
+    #[schemars(extend("enum" = ["viewer", "editor", "admin"]))]
+    pub(crate) role: String,
+    /// Null for all namespaces.
+    pub(crate) namespaces: Option<Vec<String>>,
+    /// The hosts that domains of `namespaces` may have.
+    pub(crate) hosts: Vec<String>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]

@@ -135,11 +135,12 @@ fn errors(traffic: &WindowFigures) -> Option<String> {
         rate if rate > 0.0 && rate < 0.01 => "below 0.01".to_owned(),
         rate => format!("{}", (rate * 100.0).round() / 100.0),
     };
+    let upstream = (traffic.upstream_errors).map(|n| format!(", {}", counted(n, "upstream error")));
     Some(format!(
-        "{} ({rate}%), {}, {}",
+        "{} ({rate}%), {}{}",
         traffic.errors,
         counted(traffic.client_errors, "client error"),
-        counted(traffic.upstream_errors?, "upstream error"),
+        upstream.unwrap_or_default(),
     ))
 }
 

@@ -49,7 +49,37 @@ export interface Page<T> {
   revision: number;
 }
 
-export const session = { name: "", auth: "none" as Auth, canWrite: false, version: "" };
+export interface Grant {
+  role: "viewer" | "editor" | "admin";
+  namespaces: string[] | null;
+  hosts: string[];
+}
+
+export const session = {
+  name: "",
+  auth: "none" as Auth,
+  canWrite: false,
+  version: "",
+  grants: [] as Grant[],
+  /** The highest role in any namespace. */
+  role: "viewer" as Grant["role"],
+  /** The only namespaces that the person sees, or null. */
+  namespaces: null as string[] | null,
+};
+
+/** Whether the person may write resources of a kind in a namespace, or else in any. The gateway has the last word. */
+export function mayWrite(kind: string, namespace?: string): boolean {
+  const allows = ({ role, namespaces, hosts }: Grant) =>
+    (kind === "namespace" ? role === "admin" : role !== "viewer") &&
+    (!namespaces || ((!namespace || namespaces.includes(namespace)) && (kind !== "domain" || hosts.length > 0)));
+  return session.canWrite && session.grants.some(allows);
+}
+
+/** The namespace that a new resource starts with. */
+export function homeNamespace(): string {
+  const own = session.grants.find(({ role }) => role !== "viewer")?.namespaces?.[0];
+  return own && !mayWrite("route", "default") ? own : "default";
+}
 
 /** What the client needs of the page around the views. */
 export const shell = {
@@ -113,7 +143,8 @@ export async function request<T>(method: string, path: string, options: Options 
         shell.trouble(error.status === 401 ? error.message : "The gateway does not respond. Reconnecting…");
         await pause(Math.min(250 * 2 ** attempt, 3000), options.signal);
       } else {
-        if (error.code === "watch_only") identify().catch(() => {});
+        // A reload of the configuration may have changed the role.
+        if (error.status === 403 && path !== "status") identify().catch(() => {});
         throw error;
       }
     }
@@ -178,11 +209,14 @@ export async function list<T>(path: string, query?: Query, signal?: AbortSignal)
 /** The part of the status that describes the session. */
 export interface Identity {
   version: string;
-  caller: { name: string; auth: Auth; can_write: boolean };
+  caller: { name: string; auth: Auth; can_write: boolean; grants: Grant[] };
 }
 
 export function adopt({ version, caller }: Identity): void {
-  Object.assign(session, { name: caller.name, auth: caller.auth, canWrite: caller.can_write, version });
+  const { name, auth, grants } = caller;
+  const role = ["admin", "editor", "viewer"].find((role) => grants.some((one) => one.role === role));
+  const namespaces = grants.every((one) => one.namespaces) ? grants.flatMap((one) => one.namespaces) : null;
+  Object.assign(session, { name, auth, canWrite: caller.can_write, version, grants, role, namespaces });
   shell.sessionChanged();
 }
 

@@ -1,6 +1,6 @@
 // The page around the views: navigation, login and the state of the connection.
 
-import { hasCredentials, identify, kept, logOut, session, shell } from "./api.ts";
+import { type Grant, hasCredentials, identify, kept, logOut, session, shell } from "./api.ts";
 import { fill, h, update } from "./dom.ts";
 import { askForLogin } from "./login.ts";
 import { type Entry, href, route } from "./router.ts";
@@ -29,6 +29,8 @@ async function leave(): Promise<void> {
   if (!hasDraft || (await dialog({ title: "Discard the changes?", body, confirm: "Discard", danger: true }))) logOut();
 }
 
+const described = ({ role, namespaces }: Grant) => (namespaces ? `${role} of ${namespaces.join(", ")}` : role);
+
 shell.logIn = askForLogin;
 shell.trouble = (text) => {
   if (part("trouble").textContent !== (text ?? "")) fill(part("trouble"), text);
@@ -36,11 +38,13 @@ shell.trouble = (text) => {
 let firstVersion: string | undefined;
 shell.sessionChanged = () => {
   firstVersion ??= session.version;
+  const roles = [...new Set(session.grants.map(described))].join("; ");
   update(
     part("session"),
     session.version !== firstVersion && button(`Reload for version ${session.version}`, () => location.reload()),
     !session.canWrite && badge("Read-only"),
     session.auth !== "none" && h("span", { class: "muted" }, session.name),
+    session.auth !== "none" && badge(roles),
     session.auth !== "none" && hasCredentials() && button("Log out", leave),
   );
 };
@@ -56,4 +60,6 @@ try {
   }, 1000);
 } catch (error) {
   fill(main, h("div", { class: "stack" }, heading("No access"), problem(error)));
+  // A token that has lost its grants must not lock this tab.
+  if (hasCredentials()) fill(part("session"), button("Log out", logOut));
 }

@@ -2,13 +2,14 @@
 //! never last for 30 days.
 
 use crate::admin::Shared;
+use crate::admin::auth::Caller;
 use crate::admin::certificates::expiring;
 use crate::admin::messages::CertificateAlert;
 use crate::resource::rfc3339;
 use time::OffsetDateTime;
 
 /// Those without a certificate come first, and then those that end first.
-pub(super) fn alerts(shared: &Shared) -> Vec<CertificateAlert> {
+pub(super) fn alerts(shared: &Shared, caller: &Caller) -> Vec<CertificateAlert> {
     let now = OffsetDateTime::now_utc();
     let mut all = Vec::new();
     for one in expiring(&shared.gateway, &shared.status) {
@@ -41,6 +42,7 @@ pub(super) fn alerts(shared: &Shared) -> Vec<CertificateAlert> {
             });
         }
     }
+    all.retain(|one| caller.sees_namespace(one.namespace.as_deref().unwrap_or_default()));
     all.sort_by(|a, b| (&a.not_after, &a.name).cmp(&(&b.not_after, &b.name)));
     all
 }

@@ -7,11 +7,12 @@ mod problems;
 mod survey;
 
 use crate::admin::Shared;
-use crate::admin::auth::author;
+use crate::admin::auth::{Caller, caller};
 use crate::admin::blocking::off_the_runtime;
 use crate::admin::call::{Answer, Call};
-use crate::admin::messages::{GatewayStatus, RolloutSummary, Shortened, StatusCaller};
-use crate::config::AdminAuth;
+use crate::admin::messages::{GatewayStatus, RolloutSummary, Shortened, StatusCaller, StatusGrant};
+use crate::config::{AdminAuth, AdminRole};
+use crate::ledger::Grant;
 use crate::resource::rfc3339;
 use crate::resource::rollout::{Rollout, Status};
 
@@ -28,21 +29,38 @@ pub(super) async fn get(Call { shared, .. }: Call) -> Answer<GatewayStatus> {
         AdminAuth::Key { .. } => "key",
         AdminAuth::Jwt(_) => "jwt",
     };
-    let caller = StatusCaller {
-        name: author(),
+    let caller = caller();
+    let shown = StatusCaller {
+        name: caller.name().to_owned(),
         auth: auth.to_owned(),
-        can_write: !policy.config.watch_only,
+        can_write: !policy.config.watch_only && caller.role() > Some(AdminRole::Viewer),
+        grants: caller.grants().iter().map(grant).collect(),
     };
-    off_the_runtime(move || status(&shared, caller)).await
+    off_the_runtime(move || status(&shared, &caller, shown)).await
 }
 
-fn status(shared: &Shared, caller: StatusCaller) -> Answer<GatewayStatus> {
+fn grant(grant: &Grant) -> StatusGrant {
+    let role = match grant.role {
+        AdminRole::Viewer => "viewer",
+        AdminRole::Editor => "editor",
+        AdminRole::Admin => "admin",
+    };
+    StatusGrant {
+        role: role.to_owned(),
+        namespaces: grant.namespaces.clone().map(Vec::from_iter),
+        hosts: grant.hosts.clone(),
+    }
+}
+
+fn status(shared: &Shared, caller: &Caller, shown: StatusCaller) -> Answer<GatewayStatus> {
     let state = shared.gateway.control().state();
     let (survey, report) = (
-        survey::of(shared, &state),
-        shared.status.history()?.report(),
+        survey::of(shared, &state, caller),
+        shared.status.history()?.report(caller),
     );
-    let active = (state.rollouts().values()).filter(|rollout| rollout.is_active());
+    let active = (state.rollouts().values()).filter(|rollout| {
+        rollout.is_active() && caller.sees_namespace(&rollout.settings.namespace)
+    });
     let rollouts: Vec<_> = active.map(|rollout| summary(rollout)).collect();
     #[cfg(feature = "cluster")]
     let (cluster, of_cluster) = shared.gateway.cluster().map(|c| cluster(&c)).unzip();
@@ -53,9 +71,13 @@ fn status(shared: &Shared, caller: StatusCaller) -> Answer<GatewayStatus> {
         problems::of_configuration(shared),
         problems::of_storage(shared),
         of_cluster.flatten(),
-        problems::of_traffic(&report.broken),
     ];
     let mut problems: Vec<_> = found.into_iter().flatten().collect();
+    // These causes may quote any resource, and the configuration file.
+    for problem in problems.iter_mut().filter(|_| !caller.sees_all()) {
+        problem.detail = None;
+    }
+    problems.extend(problems::of_traffic(&report.broken));
     problems.extend(survey.problems.iter().cloned());
     problems.extend(problems::of_rollouts(&rollouts));
     problems.sort_by_key(|problem| problem.severity != problems::ERROR);
@@ -66,7 +88,7 @@ fn status(shared: &Shared, caller: StatusCaller) -> Answer<GatewayStatus> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         revision: state.revision(),
         started_at: rfc3339(dgate_core::metrics::since().into()),
-        caller,
+        caller: shown,
         resources: survey.resources,
         listeners: shared.status.listeners(),
         endpoints_down: survey.endpoints_down.clone(),

@@ -2,6 +2,7 @@
 
 use super::{problems, shortened};
 use crate::admin::Shared;
+use crate::admin::auth::Caller;
 use crate::admin::messages::{EndpointDown, OpenCircuit, ResourceCounts};
 use crate::admin::status::Survey;
 use crate::resource::{Kind, State};
@@ -14,18 +15,30 @@ use std::time::{Duration, Instant};
 const FEW_RESOURCES: usize = 500;
 const REUSE: Duration = Duration::from_secs(5);
 
-pub(super) fn of(shared: &Shared, state: &State) -> Arc<Survey> {
+pub(super) fn of(shared: &Shared, state: &State, caller: &Caller) -> Arc<Survey> {
+    if !caller.sees_all() {
+        return make(shared, state, caller);
+    }
     let mut last = shared.status.survey.lock();
     let is_current =
         |last: &&Arc<Survey>| last.revision == state.revision() && last.at.elapsed() < REUSE;
     if let Some(last) = last.as_ref().filter(is_current) {
         return last.clone();
     }
-    let count = |kind| state.of_kind(kind).count();
+    let survey = make(shared, state, caller);
+    *last = state.all().nth(FEW_RESOURCES).map(|_| survey.clone());
+    survey
+}
+
+#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+fn make(shared: &Shared, state: &State, caller: &Caller) -> Arc<Survey> {
+    let count = |kind| (state.of_kind(kind).filter(|(key, _)| caller.sees(key))).count();
     let states = watched();
-    let (endpoints, circuits) = (endpoints_down(&states), open_circuits(&states));
+    let (mut endpoints, mut circuits) = (endpoints_down(&states), open_circuits(&states));
+    endpoints.retain(|one| caller.sees_namespace(&one.namespace));
+    circuits.retain(|one| caller.sees_namespace(&one.namespace));
     #[cfg(feature = "tls")]
-    let certificates = super::certificates::alerts(shared);
+    let certificates = super::certificates::alerts(shared, caller);
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
     let found = [
@@ -33,7 +46,7 @@ pub(super) fn of(shared: &Shared, state: &State) -> Arc<Survey> {
         problems::of_circuits(&circuits),
         problems::of_certificates(&certificates),
     ];
-    let survey = Arc::new(Survey {
+    Arc::new(Survey {
         at: Instant::now(),
         revision: state.revision(),
         resources: ResourceCounts {
@@ -46,9 +59,7 @@ pub(super) fn of(shared: &Shared, state: &State) -> Arc<Survey> {
         open_circuits: shortened(circuits),
         certificates: shortened(certificates),
         problems: found.into_iter().flatten().collect(),
-    });
-    *last = state.all().nth(FEW_RESOURCES).map(|_| survey.clone());
-    survey
+    })
 }
 
 /// In alphabetical order. An endpoint with several states has that of its health checks.

@@ -1,6 +1,6 @@
 // The view Explain: what the gateway would do with a request, and a debug token to time a real one.
 
-import { get, isAbort, request } from "../api.ts";
+import { get, isAbort, request, session } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { clock } from "../format.ts";
 import type { Status } from "../overview/status.ts";
@@ -98,20 +98,21 @@ export async function show(view: View): Promise<void> {
       h("button", { class: "primary" }, "Explain"),
     ),
     output,
-    panel(
-      "Time a real request",
-      h(
-        "div",
-        { class: "body stack" },
+    !session.namespaces &&
+      panel(
+        "Time a real request",
         h(
           "div",
-          { class: "heading" },
-          h("p", { class: "muted" }, prose(about)),
-          button("Create a debug token", createToken),
+          { class: "body stack" },
+          h(
+            "div",
+            { class: "heading" },
+            h("p", { class: "muted" }, prose(about)),
+            button("Create a debug token", createToken),
+          ),
+          token,
         ),
-        token,
       ),
-    ),
   );
   if (url.value) await explain();
 }

@@ -22,7 +22,7 @@ export async function show(view: View): Promise<void> {
   const given = (name: string) => view.query.get(name) ?? "";
   const body = h("tbody");
   const [notes, below, chips] = [h("div"), h("div"), h("div", { class: "row" })];
-  const state = h("span", { class: "muted" });
+  const state = h("span", { class: "muted live" });
   const table = lines("Log lines", body);
   let live = true;
   let controller = new AbortController();
@@ -52,10 +52,13 @@ export async function show(view: View): Promise<void> {
     const words = given("q").toLowerCase().split(/\s+/).filter(Boolean);
     const [from, to] = [Date.parse(given("from")), Date.parse(given("to"))];
     const isScan = words.length > 0 || from > 0 || to > 0;
-    const query = { ...Object.fromEntries(FILTERS.map((name) => [name, given(name)])), limit: isScan ? 1000 : PAGE };
+    const filters = Object.fromEntries(FILTERS.map((name) => [name, given(name)]));
+    const [namespace, route] = given("route").split("/");
+    const query = { ...filters, ...(route === undefined ? {} : { namespace, route }), limit: isScan ? 1000 : PAGE };
     const matches = (line: Line) => {
       const time = Date.parse(line.time);
-      const text = words.length ? Object.values(line).join(" ").toLowerCase() : "";
+      const shown = `${line.namespace ?? ""}/${line.module ?? line.route ?? ""} ${line.host ?? ""}${line.path ?? ""}`;
+      const text = words.length ? [...Object.values(line), shown].join(" ").toLowerCase() : "";
       return !(time < from || time > to) && words.every((word) => text.includes(word));
     };
     // Lines have no ids.

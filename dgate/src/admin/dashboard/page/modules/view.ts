@@ -1,6 +1,6 @@
 // The view Modules: the list, and the editor of one module with its settings and its tries.
 
-import { session } from "../api.ts";
+import { homeNamespace, mayWrite } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { Editor, type Mark } from "../editor/code.ts";
 import { Draft, type Finding, type Parts } from "../editor/draft.ts";
@@ -32,12 +32,12 @@ function partsOf({ name, namespace, source, ...fields }: Resource): Parts {
 
 export async function show(view: View): Promise<void> {
   if (view.path.length === 0) return showList(view, "Modules", "module");
-  const { canWrite } = session;
   const key = view.path.join("/") === "new" ? undefined : view.path.join("/");
+  const canWrite = mayWrite("module", key && view.path[0]);
   const stored = key ? await load("module", key, view.signal) : undefined;
   if (!stored && key && !(canWrite && recall(draftName("module", key))))
     throw new Error(`module \`${key}\` does not exist`);
-  if (!key && !canWrite) throw new Error("this Admin API is read-only");
+  if (!key && !canWrite) throw new Error("your access to modules is read-only");
   const references = key && stored ? await referencesOf("module", key, view.signal) : undefined;
   const sample = await sampleRequest(canWrite ? (references?.used_by ?? []) : [], view.signal);
 
@@ -76,7 +76,7 @@ export async function show(view: View): Promise<void> {
     kind: "module",
     key,
     stored,
-    template: { source: TEMPLATE, settings: "", name: "hello", namespace: "default" },
+    template: { source: TEMPLATE, settings: "", name: "hello", namespace: homeNamespace() },
     fromFile: references?.from_file,
     partsOf,
     body(parts) {

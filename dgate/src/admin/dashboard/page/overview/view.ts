@@ -1,6 +1,6 @@
 // The view Overview: is the gateway healthy, and what does its traffic look like? The gateway computes all figures.
 
-import { adopt, get, poll } from "../api.ts";
+import { adopt, get, poll, session } from "../api.ts";
 import { type Child, h, update } from "../dom.ts";
 import { count, milliseconds, percent, rate } from "../format.ts";
 import { href, type View } from "../router.ts";
@@ -30,7 +30,7 @@ interface Route {
 }
 
 interface Traffic {
-  total: Figures & { upstream_errors: number };
+  total: Figures & { upstream_errors?: number };
   step_seconds: number;
   history: Point[];
   busiest: Bounded<Route>;
@@ -76,12 +76,13 @@ function charts(signal: AbortSignal) {
 }
 
 function tiles({ total }: Traffic): Child {
+  const upstream = total.upstream_errors;
   const tile = (name: string, value: string, isBad = false) =>
     h("div", {}, h("dt", {}, name), h("dd", { class: isBad && "bad" }, value));
   return [
     tile("Requests/s", rate(total.requests_per_second)),
     tile("Error rate", percent(total.error_rate), total.errors > 0),
-    tile("Upstream errors", count(total.upstream_errors), total.upstream_errors > 0),
+    upstream !== undefined && tile("Upstream errors", count(upstream), upstream > 0),
     tile("Latency p50", milliseconds(total.latency_p50_ms)),
     tile("Latency p95", milliseconds(total.latency_p95_ms)),
     tile("Latency p99", milliseconds(total.latency_p99_ms)),
@@ -102,7 +103,7 @@ function routes(title: string, { items }: Bounded<Route>, none: string, status?:
 
 export async function show({ root, signal }: View): Promise<void> {
   const plots = charts(signal);
-  const state = h("section", { class: "panel body stack", "aria-label": "Health" });
+  const state = h("section", { class: "panel body stack live", "aria-label": "Health" });
   const numbers = h("dl", { class: "panel tiles" });
   const [troubled, lists] = [h("div", { class: "panels" }), h("div", { class: "columns" })];
   const [start, about] = [h("div", { class: "stack" }), h("div")];
@@ -121,7 +122,9 @@ export async function show({ root, signal }: View): Promise<void> {
     const isEmpty = status.resources.routes === 0;
     // A Rust program can serve requests without any route in its configuration.
     const isIdle = isEmpty && traffic.total.requests === 0;
-    numbers.hidden = drawn.hidden = period.hidden = isIdle;
+    numbers.hidden = period.hidden = isIdle;
+    // Only the whole gateway has a history.
+    drawn.hidden = isIdle || !!session.namespaces;
     start.hidden = !isEmpty;
     update(period, "Figures of the last 5 minutes", status.cluster && ` on node ${status.cluster.node}`);
     update(state, health(status));

@@ -1,13 +1,14 @@
 // What a gateway without routes shows: how to add the first one.
 
-import { address, session } from "../api.ts";
+import { address, homeNamespace, session } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { href } from "../router.ts";
 import { command, panel } from "../ui.ts";
 import type { Status } from "./status.ts";
 
 export function welcome(status: Status): HTMLElement {
-  const title = "This gateway has no routes yet";
+  const title = session.namespaces ? "Your namespaces have no routes yet" : "This gateway has no routes yet";
+  if (session.role === "viewer") return panel(title, h("p", { class: "body" }, "An editor can add them."));
   if (!session.canWrite) {
     const text = "This Admin API is read-only. Add routes to the resources in the configuration file, and reload it.";
     return panel(title, h("p", { class: "body" }, text));
@@ -18,8 +19,8 @@ export function welcome(status: Status): HTMLElement {
   const step = (text: string, action: Child) => h("li", {}, h("p", {}, text), action);
   const admin = ` --admin ${address.origin}${address.pathname.slice(0, -1)}`;
   const commands = [
-    `dgate put service default/app urls=http://127.0.0.1:3000${admin}`,
-    `dgate put route default/app 'paths=/**' service=app${admin}`,
+    `dgate put service ${homeNamespace()}/app urls=http://127.0.0.1:3000${admin}`,
+    `dgate put route ${homeNamespace()}/app 'paths=/**' service=app${admin}`,
   ];
   const steps = h(
     "ol",

@@ -1,6 +1,6 @@
 // Creates or edits a resource as YAML, beside the fields that its kind has.
 
-import { get, path } from "../api.ts";
+import { get, homeNamespace, mayWrite, path } from "../api.ts";
 import { fill, h } from "../dom.ts";
 import { Editor } from "../editor/code.ts";
 import { Draft } from "../editor/draft.ts";
@@ -12,7 +12,7 @@ import { field, heading, panel, prose, select } from "../ui.ts";
 import { KINDS } from "./list.ts";
 
 interface Schema {
-  properties: Record<string, { description?: string }>;
+  properties: Record<string, { description?: string; readOnly?: boolean }>;
   required?: string[];
 }
 
@@ -31,7 +31,7 @@ export interface Existing {
 
 /** A resource with the usual fields. A route names a service that exists. */
 async function template(view: View, kind: string): Promise<string> {
-  const given = view.query.get("namespace") ?? "default";
+  const given = view.query.get("namespace") ?? homeNamespace();
   if (kind === "namespace") return "name: my-namespace\n";
   if (kind === "document")
     return yamlOf({ id: "my-id", collection: view.query.get("collection"), namespace: given, data: {} });
@@ -79,8 +79,10 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
   const title = existing ? `Edit ${kind} ${existing.key}` : `New ${kind}`;
   const choose = (kind: string) =>
     go(kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind }));
+  const kinds = KINDS.filter((kind) => mayWrite(kind));
   const hidden = kind !== "secret" && existing?.references?.sensitive?.slice(1).replace("/", ".");
-  const fields = Object.entries(schema.properties).map(([name, { description = "" }]) =>
+  const writable = Object.entries(schema.properties).filter(([, field]) => !field.readOnly);
+  const fields = writable.map(([name, { description = "" }]) =>
     h(
       "div",
       {},
@@ -99,7 +101,7 @@ export async function showEditor(view: View, kind: string, existing?: Existing):
       h(
         "div",
         { class: "stack" },
-        !existing && h("div", { class: "toolbar" }, field("Kind", select(KINDS, kind, choose))),
+        !existing && h("div", { class: "toolbar" }, field("Kind", select(kinds, kind, choose))),
         editor.element,
         kind === "secret" && field("Value", secret),
         hidden && h("p", { class: "muted" }, prose(`\`${hidden}\` is never shown. It is kept unless you write it.`)),

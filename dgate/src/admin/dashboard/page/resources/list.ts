@@ -1,6 +1,6 @@
 // The list of resources with its search. The gateway searches, so the page holds one screenful of them.
 
-import { get, isAbort, session } from "../api.ts";
+import { get, isAbort, mayWrite, session } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import { draftName, linkTo, recall, type Summary, tagLinks } from "../editor/stored.ts";
 import { count } from "../format.ts";
@@ -66,6 +66,7 @@ export async function showList(view: View, title: string, only?: string): Promis
       element.ariaPressed = String(name === kind);
     }
     create.href = kind === "module" ? href(["modules", "new"]) : href(["resources", "new"], { kind });
+    create.hidden = !mayWrite(kind);
     fill(create, `New ${kind || "resource"}`);
     fill(total, `${count(all.length)} of ${count(matches(kind))}`);
     const columns = ["Name", ...(only ? [] : ["Kind"]), "Namespace", "Summary", "Tags"];

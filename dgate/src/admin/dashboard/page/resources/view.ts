@@ -1,6 +1,6 @@
 // The view Resources: the list, and one resource as YAML with links to what it uses and to what uses it.
 
-import { get, type Page, session } from "../api.ts";
+import { get, mayWrite, type Page } from "../api.ts";
 import { type Child, fill, h } from "../dom.ts";
 import { coloured, tokenize } from "../editor/highlight.ts";
 import { deleteButton } from "../editor/review.ts";
@@ -14,18 +14,19 @@ export async function show(view: View): Promise<void> {
   const [kind, ...names] = view.path;
   if (!kind) return showList(view, "Resources");
   if (kind === "new") {
-    if (!session.canWrite) throw new Error("this Admin API is read-only");
     const wanted = view.query.get("kind") || "route";
+    if (!mayWrite(wanted)) throw new Error(`your access to ${wanted}s is read-only`);
     return wanted === "module" ? location.replace(href(["modules", "new"])) : showEditor(view, wanted);
   }
   const key = names.slice(kind === "namespace" ? 1 : 0).join("/");
   if (kind === "module") return location.replace(resourceHref(kind, key));
   const found = await stored.load(kind, key, view.signal);
-  const hasDraft = session.canWrite && !!stored.recall(stored.draftName(kind, key));
+  const canWrite = mayWrite(kind, key.split("/")[0]);
+  const hasDraft = canWrite && !!stored.recall(stored.draftName(kind, key));
   if (!found && !hasDraft) throw new Error(`${kind} \`${key}\` does not exist`);
   const references = found && kind !== "document" ? await stored.referencesOf(kind, key, view.signal) : undefined;
   const isRounded = stored.isRounded(found?.resource);
-  const canEdit = session.canWrite && !isRounded;
+  const canEdit = canWrite && !isRounded;
   if (!found || hasDraft || (canEdit && view.query.has("edit"))) {
     return showEditor(view, kind, { key, stored: found, references });
   }
@@ -39,7 +40,7 @@ export async function show(view: View): Promise<void> {
     heading(
       [h("span", { class: "muted" }, `${kind} `), key],
       kind === "route" && h("a", { class: "button", href: href(["logs"], { namespace, route: name }) }, "Logs"),
-      session.canWrite && deleteButton(kind, key, found, references?.from_file),
+      canWrite && deleteButton(kind, key, found, references?.from_file),
       canEdit && h("a", { class: "button primary", href: href(["resources", ...view.path], { edit: 1 }) }, "Edit"),
     ),
     isRounded && h("p", { class: "notice warn" }, rounded),
@@ -93,7 +94,7 @@ async function documents(view: View, namespace?: string, collection?: string): P
         { class: "links" },
         items.map(({ id }) => h("li", {}, link(id))),
       ),
-      session.canWrite && h("div", {}, h("a", { class: "button", href: create }, "New document")),
+      mayWrite("document", namespace) && h("div", {}, h("a", { class: "button", href: create }, "New document")),
     ),
   );
 }

@@ -1,6 +1,6 @@
 // The view Rollouts: the list, and one rollout with its steps, figures, changes and controls.
 
-import { ApiError, get, type Page, path, poll, type Query, request, session } from "../api.ts";
+import { ApiError, get, mayWrite, type Page, path, poll, type Query, request } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { candidateName, draftName, recall, remember } from "../editor/stored.ts";
 import { now, span, time } from "../format.ts";
@@ -139,9 +139,10 @@ async function showOne(view: View, id: string): Promise<void> {
 
   function render(): void {
     const active = isActive(rollout);
+    const canWrite = mayWrite("route", rollout.namespace);
     update(
       live,
-      heading([`Rollout ${id} `, statusOf(rollout)], session.canWrite && (active ? controls() : editAgain(rollout))),
+      heading([`Rollout ${id} `, statusOf(rollout)], canWrite && (active ? controls() : editAgain(rollout))),
       h(
         "div",
         { role: "status" },

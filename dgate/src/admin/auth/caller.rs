@@ -1,0 +1,206 @@
+//! Who sends a request, and what they may do. The router applies the [rule](crate::admin::endpoint::Rule) of an endpoint, and
+//! handlers ask the [`Caller`] for the rest.
+
+use super::{secrets, veil};
+use crate::admin::call::Answer;
+use crate::admin::problem::Refusal;
+use crate::config::AdminRole;
+use crate::ledger::{Grant, Scope};
+use crate::resource::{Key, Spec, State};
+use http::StatusCode;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// An authenticated caller. Clones are cheap.
+#[derive(Clone, Debug)]
+pub(in crate::admin) struct Caller {
+    name: Arc<str>,
+    grants: Arc<[Grant]>,
+    /// Whether the request changes nothing, so that the grants of a viewer apply to its changes.
+    is_dry: bool,
+    /// `admin.watch_only`.
+    is_watching: bool,
+}
+
+/// Callers are equal if they have the same name and grants, whatever they ask for.
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, &self.grants) == (&other.name, &other.grants)
+    }
+}
+
+impl Caller {
+    pub(super) fn new(name: &str, grants: Vec<Grant>) -> Self {
+        Self {
+            name: name.into(),
+            grants: grants.into(),
+            is_dry: false,
+            is_watching: false,
+        }
+    }
+
+    pub(super) fn admin(name: &str) -> Self {
+        let all = Grant {
+            role: AdminRole::Admin,
+            namespaces: None,
+            hosts: Vec::new(),
+        };
+        Self::new(name, vec![all])
+    }
+
+    /// The caller within one request.
+    pub(in crate::admin) fn asking(self, is_dry: bool, is_watching: bool) -> Self {
+        Self {
+            is_dry,
+            is_watching,
+            ..self
+        }
+    }
+
+    /// The name of a user or key, or the `sub` of a token.
+    pub(in crate::admin) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(in crate::admin) fn grants(&self) -> &[Grant] {
+        &self.grants
+    }
+
+    /// The highest role in any namespace. `None` for a token that matches no grant.
+    pub(in crate::admin) fn role(&self) -> Option<AdminRole> {
+        self.grants.iter().map(|grant| grant.role).max()
+    }
+
+    pub(in crate::admin) fn sees_all(&self) -> bool {
+        self.grants.iter().any(|grant| grant.namespaces.is_none())
+    }
+
+    pub(in crate::admin) fn sees_namespace(&self, namespace: &str) -> bool {
+        self.grants.iter().any(|grant| grant.covers(namespace))
+    }
+
+    pub(in crate::admin) fn sees(&self, key: &Key) -> bool {
+        self.sees_namespace(&key.namespace)
+    }
+
+    /// The namespaces that the caller can read. `None` stands for all.
+    pub(in crate::admin) fn visible(&self) -> Option<BTreeSet<String>> {
+        let lists = self.grants.iter().map(|grant| grant.namespaces.clone());
+        let lists: Vec<_> = lists.collect::<Option<_>>()?;
+        Some(lists.into_iter().flatten().collect())
+    }
+
+    /// The grants that apply to this request. Those of a viewer do not apply to a write.
+    fn active(&self) -> impl Iterator<Item = &Grant> {
+        (self.grants.iter()).filter(|grant| self.is_dry || grant.role > AdminRole::Viewer)
+    }
+
+    /// What the changes of this request may touch. `None` for an admin.
+    pub(in crate::admin) fn scope(&self) -> Option<Scope> {
+        (self.role() != Some(AdminRole::Admin)).then(|| Scope(self.active().cloned().collect()))
+    }
+
+    /// Requires any grant that applies to this request.
+    pub(in crate::admin) fn require_grant(&self) -> Answer<()> {
+        match self.active().next() {
+            Some(_) => Ok(()),
+            None if self.grants.is_empty() => Err(forbidden(
+                "the token is valid, but none of its claims matches admin.auth.grants".to_owned(),
+            )),
+            None => Err(forbidden(format!(
+                "`{}` has the role `viewer`, which only reads and makes dry runs: writes need `editor` (admin.auth)",
+                self.name
+            ))),
+        }
+    }
+
+    /// Requires a grant for the namespace of `what`: to read it, or in a write to change it.
+    pub(in crate::admin) fn require_namespace(
+        &self,
+        namespace: &str,
+        what: impl std::fmt::Display,
+    ) -> Answer<()> {
+        if self.active().any(|grant| grant.covers(namespace)) {
+            return Ok(());
+        }
+        let own = self.active().flat_map(|grant| grant.namespaces.iter());
+        let own: BTreeSet<_> = own.flatten().map(String::as_str).collect();
+        Err(forbidden(format!(
+            "{what} is outside the namespaces that `{}` may {} (admin.auth): {}",
+            self.name,
+            if self.is_dry { "read" } else { "change" },
+            Vec::from_iter(own).join(", ")
+        )))
+    }
+
+    /// Like [`Self::require_namespace`] for a resource.
+    pub(in crate::admin) fn require_sight(&self, key: &Key) -> Answer<()> {
+        self.require_namespace(&key.namespace, key)
+    }
+
+    /// Requires a grant without `namespaces`.
+    pub(in crate::admin) fn require_all(&self, what: &str) -> Answer<()> {
+        match self.active().any(|grant| grant.namespaces.is_none()) {
+            true => Ok(()),
+            false => Err(forbidden(format!(
+                "{what} concerns all namespaces, and `{}` is limited to some (admin.auth)",
+                self.name
+            ))),
+        }
+    }
+
+    pub(in crate::admin) fn require_admin(&self, what: &str) -> Answer<()> {
+        match self.role() == Some(AdminRole::Admin) {
+            true => Ok(()),
+            false => Err(forbidden(format!(
+                "{what} needs the role `admin`, which `{}` does not have (admin.auth)",
+                self.name
+            ))),
+        }
+    }
+
+    /// Refuses the dry run of a reader if it would run code of the reader's choice with secrets. This may take long.
+    pub(in crate::admin) fn keep_secrets<'a>(
+        &self,
+        specs: impl IntoIterator<Item = &'a Spec>,
+        state: &'a State,
+    ) -> Answer<()> {
+        let writes = |namespace: &str| {
+            let is_editor =
+                |grant: &Grant| grant.role > AdminRole::Viewer && grant.covers(namespace);
+            !self.is_watching && self.grants.iter().any(is_editor)
+        };
+        // The scope refuses those of other namespaces, and the answer must not depend on their secrets.
+        let modules = specs.into_iter().filter_map(|spec| match spec {
+            Spec::Module(module) => Some(&**module),
+            _ => None,
+        });
+        let modules =
+            modules.filter(|m| self.sees_namespace(&m.namespace) && !writes(&m.namespace));
+        let Some(key) = secrets::exposing(modules, state) else {
+            return Ok(());
+        };
+        let (code, reason) = match self.is_watching {
+            true => (
+                "watch_only",
+                "this Admin API is read-only (admin.watch_only)",
+            ),
+            false => ("forbidden", "you have the role `viewer`"),
+        };
+        let detail = format!(
+            "{reason}, and a dry run would run the changed {key} with secrets: use `dgate check`"
+        );
+        Err(Refusal::new(StatusCode::FORBIDDEN, code, detail))
+    }
+
+    /// Removes the names of other namespaces and of their resources from an error or a warning.
+    pub(in crate::admin) fn veil(&self, text: &mut String) {
+        if !self.sees_all() {
+            *text = veil::without_others(text, |namespace| self.sees_namespace(namespace));
+        }
+    }
+}
+
+fn forbidden(detail: String) -> Refusal {
+    Refusal::new(StatusCode::FORBIDDEN, "forbidden", detail)
+}

@@ -1,0 +1,79 @@
+//! Finds modules that could reveal a secret in a dry run.
+//!
+//! A dry run executes the top level of a changed module with the secrets of its `env`, and returns its error. Modules that
+//! import each other share an engine, so the secrets of one are within reach of all.
+
+use crate::resource::{EnvValue, Key, Kind, Module, Spec, State};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first of these modules whose code or `env` has changed, and that would run with a secret.
+pub(super) fn exposing<'a>(
+    modules: impl Iterator<Item = &'a Module>,
+    state: &'a State,
+) -> Option<Key> {
+    let key = |module: &Module| Key::new(Kind::Module, &*module.namespace, &*module.name);
+    let is_stored = |new: &Module| {
+        state.get(&key(new)).is_some_and(|stored| {
+            matches!(&stored.spec, Spec::Module(old) if old.source == new.source && old.env == new.env)
+        })
+    };
+    let mut changed: BTreeMap<&str, Vec<&Module>> = BTreeMap::new();
+    for module in modules.filter(|module| !is_stored(module)) {
+        changed.entry(&module.namespace).or_default().push(module);
+    }
+    changed.into_iter().find_map(|(namespace, changed)| {
+        let of_namespace = |spec: &'a Spec| match spec {
+            Spec::Module(module) if module.namespace == namespace => Some(&**module),
+            _ => None,
+        };
+        let names: BTreeSet<_> = changed.iter().map(|module| &module.name).collect();
+        let stored = state.of_kind(Kind::Module);
+        let stored = stored.filter_map(|(_, stored)| of_namespace(&stored.spec));
+        let mut all: Vec<_> = stored.filter(|one| !names.contains(&one.name)).collect();
+        all.extend(&changed);
+        // The candidate of a rollout is compiled on top of the change.
+        let candidates = state
+            .active_rollouts()
+            .flat_map(|one| one.candidate.0.iter());
+        all.extend(candidates.filter_map(of_namespace));
+        let exposed = near_secrets(&all);
+        let found = changed.iter().find(|one| exposed.contains(&*one.name))?;
+        Some(key(found))
+    })
+}
+
+/// The names of the modules with a secret, and of those that imports connect with them.
+fn near_secrets<'a>(all: &[&'a Module]) -> BTreeSet<&'a str> {
+    let is_secret = |value: &EnvValue| matches!(value, EnvValue::Secret(_));
+    let with_secret = all.iter().filter(|one| one.env.values().any(is_secret));
+    let mut next: Vec<&'a str> = with_secret.map(|one| one.name.as_str()).collect();
+    let names: BTreeSet<&'a str> = all.iter().map(|one| one.name.as_str()).collect();
+    let mut neighbours: BTreeMap<&'a str, Vec<&'a str>> = BTreeMap::new();
+    for &module in all.iter().filter(|_| !next.is_empty()) {
+        for import in imports(module) {
+            // An import may have an extension, such as `.ts`.
+            let stem = import.rsplit_once('.').map(|(stem, _)| stem);
+            let spellings = [Some(&*import), stem].into_iter().flatten();
+            for &other in spellings.filter_map(|text| names.get(text)) {
+                neighbours.entry(&module.name).or_default().push(other);
+                neighbours.entry(other).or_default().push(&module.name);
+            }
+        }
+    }
+    let mut found = BTreeSet::new();
+    while let Some(name) = next.pop() {
+        found.insert(name);
+        next.extend(neighbours.remove(name).unwrap_or_default());
+    }
+    found
+}
+
+#[cfg(feature = "js")]
+fn imports(module: &Module) -> Vec<String> {
+    crate::js::siblings(module)
+}
+
+#[cfg(not(feature = "js"))]
+fn imports(_: &Module) -> Vec<String> {
+    Vec::new()
+}

@@ -1,0 +1,32 @@
+//! Hides other namespaces in errors and warnings, which the compiler writes without knowing their reader.
+
+use crate::resource::Kind;
+
+/// Replaces each resource of another namespace, as a [`Key`](crate::resource::Key) is written. A text that starts with one is
+/// about that resource, and is replaced as a whole.
+pub(super) fn without_others(text: &str, sees: impl Fn(&str) -> bool) -> String {
+    let (mut shown, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once('`')
+        && let Some((path, after)) = after.split_once('`')
+    {
+        let words = before.strip_suffix(' ').unwrap_or_default();
+        let word = words.rsplit(' ').next().unwrap_or_default();
+        let namespace = match (Kind::parse(word), path.split_once('/')) {
+            (Some(Kind::Namespace), None) => Some(path),
+            (Some(_), Some((namespace, _))) => Some(namespace),
+            _ => None,
+        };
+        match namespace.filter(|namespace| !namespace.is_empty() && !sees(namespace)) {
+            Some(_) if shown.is_empty() && words == word && after.starts_with(':') => {
+                return format!("the change conflicts with a {word} of another team: ask an admin");
+            }
+            Some(_) => {
+                shown.push_str(&words[..words.len() - word.len()]);
+                shown.push_str(&format!("a {word} of another team"));
+            }
+            None => shown.push_str(&rest[..rest.len() - after.len()]),
+        }
+        rest = after;
+    }
+    shown + rest
+}

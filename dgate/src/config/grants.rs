@@ -1,0 +1,99 @@
+//! Roles in `admin.auth`: what a user, a key or a token may do.
+
+use crate::input::NAME;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A host name or an IPv4 address, with `*.` in front for all names below it.
+pub(super) const HOST: &str = r"^(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$";
+pub(super) const HOST_EXPECTED: &str = "a host such as `shop.example.com` or `*.shop.example.com`";
+
+/// What a caller of the Admin API may do. Each role includes those before it.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+#[non_exhaustive]
+pub enum AdminRole {
+    /// Reads, and makes dry runs.
+    Viewer,
+    /// Also writes resources and controls rollouts.
+    Editor,
+    /// Also writes namespaces, rolls back, makes backups and changes the cluster.
+    Admin,
+}
+
+/// A role for the tokens that have a claim.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AdminGrant {
+    /// Name of the claim, such as `groups`. Dots lead into objects, as in `realm_access.roles`.
+    #[schemars(length(min = 1))]
+    pub claim: String,
+    /// The value of the claim, or one item of its list.
+    #[schemars(length(min = 1))]
+    pub value: String,
+    /// `viewer`, `editor` or `admin`. Default: `editor` with `namespaces`, and otherwise `admin`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<AdminRole>,
+    /// The only namespaces that it can read and write. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1), inner(regex(pattern = NAME)))]
+    pub namespaces: Option<Vec<String>>,
+    /// Hosts that the domains of `namespaces` may have, such as `*.shop.example.com`. Without them, it cannot write domains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("items" = {"type": "string", "pattern": HOST, "x-expect": HOST_EXPECTED}))]
+    pub hosts: Vec<String>,
+}
+
+impl AdminGrant {
+    /// A grant for the tokens whose claim has this value.
+    pub fn new(claim: impl Into<String>, value: impl Into<String>, role: AdminRole) -> Self {
+        Self {
+            claim: claim.into(),
+            value: value.into(),
+            role: Some(role),
+            namespaces: None,
+            hosts: Vec::new(),
+        }
+    }
+}
+
+/// The fields `role`, `namespaces` and `hosts` of a user, a key or a grant.
+pub(crate) struct Rights<'a> {
+    pub(crate) role: Option<AdminRole>,
+    pub(crate) namespaces: Option<&'a [String]>,
+    pub(crate) hosts: &'a [String],
+}
+
+impl Rights<'_> {
+    /// The role, with its default.
+    pub(crate) fn role(&self) -> AdminRole {
+        self.role.unwrap_or(match self.namespaces {
+            Some(_) => AdminRole::Editor,
+            None => AdminRole::Admin,
+        })
+    }
+
+    /// The field that contradicts another one, with the reason.
+    pub(super) fn fault(&self) -> Option<(&'static str, &'static str)> {
+        let is_reserved = |name: &String| name == "plugins.dgate.internal";
+        match self.namespaces {
+            Some(_) if self.role() == AdminRole::Admin => Some((
+                "role",
+                "an `admin` has all namespaces: use `editor` or `viewer`, or remove `namespaces`",
+            )),
+            Some(names) if names.iter().any(is_reserved) => Some((
+                "namespaces",
+                "`plugins.dgate.internal` has the records of all namespaces: remove it",
+            )),
+            None if !self.hosts.is_empty() => Some((
+                "hosts",
+                "`hosts` limits only an entry with `namespaces`: add `namespaces`, or remove `hosts`",
+            )),
+            _ => None,
+        }
+    }
+}

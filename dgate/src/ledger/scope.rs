@@ -1,0 +1,149 @@
+//! What a change may touch. A [`Scope`] is part of the entry, so the planner applies it to the state that the change
+//! really meets, and also to the deletions that it implies.
+
+use crate::config::AdminRole;
+use crate::resource::pattern::host::DomainPattern;
+use crate::resource::{Key, Kind, Spec};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+
+/// A role in some or all namespaces.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    pub(crate) role: AdminRole,
+    /// `None` stands for all namespaces.
+    pub(crate) namespaces: Option<BTreeSet<String>>,
+    /// The hosts that domains of `namespaces` may have.
+    pub(crate) hosts: Vec<String>,
+}
+
+impl Grant {
+    pub(crate) fn covers(&self, namespace: &str) -> bool {
+        (self.namespaces.as_ref()).is_none_or(|own| own.contains(namespace))
+    }
+}
+
+/// The grants of an author who is no admin. Only the scope of a dry run has those of viewers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Scope(pub(crate) Vec<Grant>);
+
+impl Scope {
+    /// Checks a key that a change names, also if the resource is missing or stays the same. Errors are complete sentences.
+    pub(crate) fn may_name(&self, key: &Key) -> Result<(), String> {
+        match self.0.iter().any(|grant| grant.covers(&key.namespace)) {
+            true => Ok(()),
+            false => Err(format!(
+                "{key} is outside the namespaces that you may change (admin.auth)"
+            )),
+        }
+    }
+
+    /// Whether a change may write the resource of a namespace.
+    pub(crate) fn writes_namespace(&self, name: &str) -> bool {
+        self.may_change(&Key::namespace(name), None, None).is_ok()
+    }
+
+    /// Checks one change. A document has neither `before` nor `after`.
+    pub(crate) fn may_change(
+        &self,
+        key: &Key,
+        before: Option<&Spec>,
+        after: Option<&Spec>,
+    ) -> Result<(), String> {
+        self.may_name(key)?;
+        // Only the highest role counts, so the dry run of an editor fails where the write would.
+        let covering = self.0.iter().filter(|grant| grant.covers(&key.namespace));
+        let role = covering.clone().map(|grant| grant.role).max();
+        let grants: Vec<_> = covering.filter(|grant| Some(grant.role) == role).collect();
+        let is_unlimited = grants.iter().any(|grant| grant.namespaces.is_none());
+        // A viewer of everything reviews the files of admins too.
+        if key.kind == Kind::Namespace && (!is_unlimited || role == Some(AdminRole::Editor)) {
+            return Err(format!(
+                "only the role `admin` writes {key}: ask an admin, and give only its name in your files"
+            ));
+        }
+        if is_unlimited {
+            return Ok(());
+        }
+        let hosts: Vec<_> = grants.iter().flat_map(|grant| &grant.hosts).collect();
+        for spec in before.into_iter().chain(after) {
+            check_hosts(key, spec, &hosts)?;
+        }
+        // What an admin has put into a resource may stay there.
+        let known = before.map(local_paths).unwrap_or_default();
+        let paths = after.map(local_paths).unwrap_or_default();
+        match paths.difference(&known).next() {
+            Some((field, path)) => Err(format!(
+                "{key} names `{path}` on the machine of the gateway, in {field}: only a user without `namespaces` \
+                 can set that"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_hosts(key: &Key, spec: &Spec, hosts: &[&String]) -> Result<(), String> {
+    let Spec::Domain(domain) = spec else {
+        return Ok(());
+    };
+    if hosts.is_empty() {
+        return Err(format!(
+            "you cannot write {key}, because you have no `hosts` in admin.auth: ask an admin"
+        ));
+    }
+    let is_own = |pattern: &&String| hosts.iter().any(|host| includes(host, pattern));
+    let Some(foreign) = domain.patterns.iter().find(|pattern| !is_own(pattern)) else {
+        return Ok(());
+    };
+    let hosts: Vec<_> = hosts.iter().map(|host| host.as_str()).collect();
+    Err(format!(
+        "{key} has the pattern `{foreign}`, which is not within your hosts (admin.auth): {}",
+        hosts.join(", ")
+    ))
+}
+
+/// Whether an entry of `hosts` matches every host that a pattern matches. A regular expression ends with a slash, and an open
+/// wildcard with `*`, so neither passes.
+fn includes(host: &str, pattern: &str) -> bool {
+    let (Ok(host), Ok(pattern)) = (DomainPattern::parse(host), DomainPattern::parse(pattern))
+    else {
+        return false;
+    };
+    match host.as_str().strip_prefix('*') {
+        Some(suffix) => pattern.as_str().ends_with(suffix),
+        None => host.as_str() == pattern.as_str(),
+    }
+}
+
+/// The files and sockets that a resource opens, each with its field. They could be the configuration file with the keys of admins.
+fn local_paths(spec: &Spec) -> BTreeSet<(&'static str, String)> {
+    let (plugins, urls) = match spec {
+        Spec::Route(route) => (&route.plugins[..], &[][..]),
+        Spec::Service(service) => (&service.plugins[..], &service.urls[..]),
+        _ => return BTreeSet::new(),
+    };
+    let mut paths = BTreeSet::new();
+    for usage in plugins {
+        let config = &usage.config;
+        let (field, values): (_, Vec<&Json>) = match usage.name.as_str() {
+            "files" => ("`root` of plugin `files`", vec![&config["root"]]),
+            "basic-auth" => (
+                "`users_file` of plugin `basic-auth`",
+                vec![&config["users_file"]],
+            ),
+            "error-pages" => {
+                let pages = config["pages"].as_object().into_iter().flatten();
+                let files = pages.map(|(_, page)| &page["file"]);
+                ("`file` of plugin `error-pages`", files.collect())
+            }
+            _ => continue,
+        };
+        let texts = values.into_iter().filter_map(Json::as_str);
+        paths.extend(texts.map(|path| (field, path.to_owned())));
+    }
+    let sockets = urls.iter().map(|endpoint| endpoint.url());
+    let sockets = sockets.filter(|url| url.trim_start().starts_with("unix:"));
+    paths.extend(sockets.map(|url| ("`urls`", url.to_owned())));
+    paths
+}

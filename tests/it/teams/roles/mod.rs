@@ -1,0 +1,119 @@
+//! Roles in the Admin API. The gateway of these tests has two teams, `shop` and `blog`.
+
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+mod grants;
+mod reads;
+mod table;
+mod writes;
+
+use dgate_tests::client::{Reply, ask};
+use dgate_tests::gateway::call;
+use dgate_tests::process::Process;
+use serde_json::{Value, json};
+
+fn key(who: &str) -> String {
+    format!("the-key-of-{who}-0123456789")
+}
+
+fn keys() -> Value {
+    let hosts = ["shop.test", "*.shop.test"];
+    let mut keys = json!([
+        {"name": "ops"},
+        {"name": "dev", "role": "editor"},
+        {"name": "guest", "role": "viewer"},
+        {"name": "shop", "namespaces": ["shop"], "hosts": hosts},
+        {"name": "intern", "role": "viewer", "namespaces": ["shop"]},
+        {"name": "blog", "namespaces": ["blog"]},
+    ]);
+    for entry in keys.as_array_mut().unwrap() {
+        entry["key"] = key(entry["name"].as_str().unwrap()).into();
+    }
+    json!({"type": "key", "keys": keys})
+}
+
+/// A module that logs its name, and responds with a text.
+fn module(namespace: &str, text: &str) -> Value {
+    let source = format!(
+        "export function requestHandler() {{ console.log('in {namespace}'); return '{text}' }}"
+    );
+    json!({"namespace": namespace, "name": "app", "source": source})
+}
+
+/// Each team has one resource of each kind, named `app`.
+fn config(auth: Value) -> Value {
+    let each = |fields: Value| {
+        ["shop", "blog"].map(|namespace| {
+            let text = fields.to_string().replace("TEAM", namespace);
+            let mut item: Value = serde_json::from_str(&text).unwrap();
+            (item["namespace"], item["name"]) = (namespace.into(), "app".into());
+            item
+        })
+    };
+    let document = |team| json!({"namespace": team, "collection": "app", "id": "app", "data": {}});
+    json!({"version": 1, "admin": {"auth": auth}, "resources": {
+        "namespaces": [{"name": "shop"}, {"name": "blog"}],
+        "domains": each(json!({"patterns": ["TEAM.test"]})),
+        "secrets": each(json!({"data": "hush-of-TEAM"})),
+        "collections": each(json!({})),
+        "consumers": each(json!({})),
+        "services": each(json!({"urls": []})),
+        "modules": [module("shop", "one"), module("blog", "one")],
+        "routes": each(json!({"paths": ["/TEAM"], "modules": ["app"]})),
+        "documents": [document("shop"), document("blog")],
+    }})
+}
+
+struct Teams(Process);
+
+impl Teams {
+    fn start() -> Self {
+        Self(Process::start(config(keys())))
+    }
+
+    /// `request` is a method and a path, which starts at `/api/v1/` unless it has its own slash. A body `null` is left out.
+    async fn ask(&self, who: &str, request: &str, body: Value) -> Reply {
+        let (method, path) = request.split_once(' ').unwrap();
+        let base = if path.starts_with('/') {
+            ""
+        } else {
+            "/api/v1/"
+        };
+        let (key, body) = (key(who), Some(body).filter(|body| !body.is_null()));
+        let (admin, path) = (self.0.admin_addr(), format!("{base}{path}"));
+        call(admin, method, &path, &[("X-DGate-Key", &key)], body).await
+    }
+
+    async fn allowed(&self, who: &str, request: &str, body: Value) -> String {
+        let reply = self.ask(who, request, body).await;
+        assert!(reply.status < 300, "{who}: {request}: {}", reply.text());
+        reply.text()
+    }
+
+    async fn read(&self, who: &str, path: &str) -> String {
+        self.allowed(who, &format!("GET {path}"), Value::Null).await
+    }
+
+    /// Returns the `detail`.
+    async fn refused(&self, who: &str, request: &str, body: Value) -> String {
+        let reply = self.ask(who, request, body).await;
+        assert_eq!(reply.status, 403, "{who}: {request}: {}", reply.text());
+        assert_eq!(reply.json()["code"], "forbidden");
+        reply.json()["detail"].as_str().unwrap().to_owned()
+    }
+
+    async fn visit(&self, team: &str) -> String {
+        let request = format!("GET /{team} HTTP/1.1\r\nHost: {team}.test\r\n\r\n");
+        ask(self.0.addr(), request).await.text()
+    }
+
+    /// Starts a rollout of a team's module.
+    async fn roll_out(&self, who: &str, team: &str) {
+        self.allowed(who, "POST rollout", rollout(team)).await;
+    }
+}
+
+fn rollout(team: &str) -> Value {
+    let changes = json!({"modules": [module(team, "two")]});
+    json!({"namespace": team, "steps": ["shadow", "50%"], "interval": "1h", "changes": changes})
+}

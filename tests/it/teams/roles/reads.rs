@@ -1,0 +1,107 @@
+//! What a team reads: all that is its own, and nothing of others.
+
+use super::{Teams, key};
+use dgate_tests::client::{Conn, DEADLINE, poll_until};
+use serde_json::{Value, json};
+
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap()
+}
+
+#[tokio::test]
+async fn logs_and_figures_have_the_own_requests_only() {
+    let teams = Teams::start();
+    for team in ["blog", "blog", "shop", "nobody"] {
+        teams.visit(team).await;
+    }
+    let is_logged = async || {
+        teams
+            .read("shop", "logs?status=200")
+            .await
+            .contains("/shop")
+    };
+    poll_until(DEADLINE, "the access record", is_logged).await;
+    let lines = parsed(&teams.read("intern", "logs").await);
+    let lines = lines["items"].as_array().unwrap();
+    assert!(lines.iter().all(|line| line["namespace"] == "shop"));
+    assert!(lines.iter().any(|line| line["message"] == "in shop"));
+    let stats = parsed(&teams.read("shop", "stats").await);
+    assert_eq!(stats["figures"]["total"]["requests"], 1);
+    assert_eq!(stats["routes"].as_array().unwrap().len(), 1);
+    let status = parsed(&teams.read("shop", "status").await);
+    assert_eq!(status["traffic"]["requests"], 1);
+    assert_eq!(status["resources"]["namespaces"], 1);
+    for list in ["logs", "route", "document", "export", "search", "rollout"] {
+        let request = format!("GET {list}?namespace=blog");
+        let detail = teams.refused("shop", &request, Value::Null).await;
+        assert!(detail.contains("namespace `blog`"), "{detail}");
+    }
+    // Operators want to know who tries what.
+    let line = teams.0.wait_for_line("read refused");
+    assert!(line.contains("shop") && line.contains("/logs"), "{line}");
+}
+
+#[tokio::test]
+async fn a_team_follows_its_own_log() {
+    let teams = Teams::start();
+    let mut stream = Conn::open(teams.0.admin_addr()).await;
+    let head = "GET /api/v1/logs HTTP/1.1\r\nHost: a\r\nAccept: text/event-stream";
+    (stream.send(format!("{head}\r\nX-DGate-Key: {}\r\n\r\n", key("shop")))).await;
+    assert_eq!(stream.read_head().await.status, 200);
+    teams.visit("blog").await;
+    teams.visit("shop").await;
+    let mut text = Vec::new();
+    while !text.ends_with(b"in shop") {
+        text.extend(stream.read_exact(1).await);
+    }
+    assert!(!String::from_utf8_lossy(&text).contains("blog"));
+}
+
+#[tokio::test]
+async fn a_refusal_does_not_tell_whether_a_resource_exists() {
+    let teams = Teams::start();
+    for path in ["route/blog/NAME", "rt/%62log/NAME", "doc/blog/app/NAME"] {
+        for method in ["GET", "PATCH", "DELETE"] {
+            let mut details = Vec::new();
+            for name in ["app", "missing"] {
+                let request = format!("{method} {}", path.replace("NAME", name));
+                let detail = teams.refused("shop", &request, json!({})).await;
+                details.push(detail.replace(name, "").replace("app", ""));
+            }
+            assert_eq!(details[0], details[1]);
+        }
+    }
+    let records = "GET document?namespace=plugins.dgate.internal";
+    teams.refused("shop", records, Value::Null).await;
+}
+
+#[tokio::test]
+async fn pages_of_a_team_are_full() {
+    let teams = Teams::start();
+    for list in ["route", "document", "search"] {
+        let page = parsed(&teams.read("shop", &format!("{list}?limit=1")).await);
+        assert_eq!(page["items"].as_array().unwrap().len(), 1, "{list}");
+        assert!(!page.to_string().contains("blog"), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn explanations_errors_and_warnings_name_no_other_team() {
+    let teams = Teams::start();
+    let url = json!({"url": "http://shop.test/blog"});
+    let all = teams.allowed("ops", "POST explain", url.clone()).await;
+    assert!(all.contains(r#""namespace":"blog""#), "{all}");
+    let own = parsed(&teams.allowed("shop", "POST explain", url).await);
+    assert!(!own["other_routes"].to_string().contains("blog"), "{own}");
+
+    let taken = json!({"patterns": ["news.shop.test"]});
+    (teams.allowed("ops", "PUT domain/blog/news", taken.clone())).await;
+    let route = json!({"hosts": ["news.shop.test"], "paths": ["/"], "modules": ["app"]});
+    let warned = teams.allowed("shop", "PUT route/shop/news", route).await;
+    assert!(
+        warned.contains("another team") && !warned.contains("blog"),
+        "{warned}"
+    );
+    let conflict = teams.ask("shop", "PUT domain/shop/news", taken).await;
+    assert!(!conflict.text().contains("blog"), "{}", conflict.text());
+}

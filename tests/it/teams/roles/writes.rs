@@ -1,0 +1,221 @@
+//! What teams, editors and viewers may change, also by indirect ways.
+
+use super::{Teams, config, keys, module, rollout};
+use dgate_tests::process::Process;
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn a_team_does_its_daily_work() {
+    let teams = Teams::start();
+    for (request, body) in [
+        ("PUT document/shop/app/new", json!({"data": {"n": 1}})),
+        (
+            "POST consumer/shop/app/credential",
+            json!({"generate": "key"}),
+        ),
+        ("POST module/shop/app/try", json!({})),
+        ("POST check/module", module("shop", "two")),
+        ("POST explain", json!({"url": "http://shop.test/shop"})),
+        ("GET references/route?key=shop/app", Value::Null),
+        ("GET namespace/shop", Value::Null),
+        ("POST rollout", rollout("shop")),
+        ("GET rollout/1/changes", Value::Null),
+        ("GET rollout/1/diff", Value::Null),
+        ("POST rollout/1/pause", Value::Null),
+        ("POST rollout/1/promote", Value::Null),
+    ] {
+        teams.allowed("shop", request, body).await;
+    }
+    assert_eq!(teams.visit("shop").await, "two");
+    (teams.allowed("shop", "POST rollback", json!({"undo": 3}))).await;
+    assert_eq!(teams.visit("shop").await, "one");
+    (teams.refused("shop", "POST rollback", json!({"undo": 1}))).await;
+}
+
+#[tokio::test]
+async fn the_plugins_of_a_namespace_stay_with_the_admins() {
+    let teams = Teams::start();
+    let guarded = json!({"plugins": [{"name": "request-id"}]});
+    teams.allowed("ops", "PUT namespace/shop", guarded).await;
+    let mut files = rollout("shop");
+    files["changes"]["namespaces"] = json!([{"name": "shop"}]);
+    for who in ["dev", "shop"] {
+        let bare = json!({"namespaces": [{"name": "shop"}]});
+        teams.allowed(who, "POST apply", bare).await;
+        for request in ["POST rollout?dry_run=true", "POST rollout/apply"] {
+            teams.allowed(who, request, files.clone()).await;
+            teams.ask("ops", "POST rollout/1/abort", Value::Null).await;
+        }
+        teams.ask("ops", "POST rollout/2/abort", Value::Null).await;
+        let tagged = json!({"namespaces": [{"name": "shop", "tags": ["ours"]}]});
+        for request in ["POST apply", "POST apply?dry_run=true"] {
+            teams.refused(who, request, tagged.clone()).await;
+        }
+        (teams.refused(who, "DELETE namespace/shop?cascade=true", Value::Null)).await;
+        (teams.refused(who, "PUT namespace/shop", json!({}))).await;
+    }
+    let stored = teams.read("ops", "namespace/shop").await;
+    assert!(stored.contains("request-id"), "{stored}");
+    // The key of pull requests compares the files of admins too.
+    let new = json!({"namespaces": [{"name": "new"}]});
+    teams.allowed("guest", "POST apply?dry_run=true", new).await;
+}
+
+#[tokio::test]
+async fn a_resource_without_a_namespace_is_in_default() {
+    let teams = Teams::start();
+    let bundle = json!({"services": [{"name": "app", "urls": []}]});
+    let detail = teams.refused("shop", "POST apply", bundle).await;
+    assert!(detail.contains("default/app"), "{detail}");
+    let reload = "POST apply?reload=true&dry_run=true";
+    teams.refused("shop", reload, json!({"version": 1})).await;
+}
+
+#[tokio::test]
+async fn domains_stay_within_the_hosts() {
+    let teams = Teams::start();
+    let put = "PUT domain/shop/more";
+    for pattern in [
+        "API.Shop.Test.",
+        "*.shop.test",
+        "*-eu.shop.test",
+        "a.b.shop.test",
+    ] {
+        (teams.allowed("shop", put, json!({"patterns": [pattern]}))).await;
+    }
+    let wider = [
+        "*",
+        "*shop.test",
+        "myshop.test",
+        "shop.test*",
+        "*.shop.test*",
+    ];
+    for pattern in wider
+        .into_iter()
+        .chain(["/.shop.test/", "shop.test.blog.test"])
+    {
+        let body = json!({"patterns": ["a.shop.test", pattern]});
+        let detail = teams.refused("shop", put, body).await;
+        assert!(
+            detail.contains("shop/more") && detail.contains(pattern),
+            "{detail}"
+        );
+    }
+    // Without its domain, the requests of a host go to `default`.
+    (teams.refused("blog", "DELETE domain/blog/app", Value::Null)).await;
+    let only_module = json!({"modules": [module("blog", "one")]});
+    let detail = teams
+        .refused("blog", "POST apply?prune=true", only_module)
+        .await;
+    assert!(detail.contains("domain `blog/app`"), "{detail}");
+    // The `hosts` of a route only choose among the requests of its namespace.
+    let route = json!({"hosts": ["*"], "paths": ["/**"], "priority": 9, "service": "app"});
+    teams.allowed("shop", "PUT route/shop/all", route).await;
+    assert_eq!(teams.visit("blog").await, "one");
+}
+
+#[tokio::test]
+async fn a_team_opens_no_files_and_sockets_of_the_machine() {
+    let teams = Teams::start();
+    let route = |name: &str, config: Value| {
+        let plugins = [json!({"name": name, "config": config})];
+        json!({"paths": ["/x/**"], "service": "app", "plugins": plugins})
+    };
+    let put = "PUT route/shop/new";
+    for (request, body) in [
+        (put, route("files", json!({"root": "."}))),
+        (
+            put,
+            route("basic-auth", json!({"users_file": "dgate.yaml"})),
+        ),
+        (
+            put,
+            route(
+                "error-pages",
+                json!({"pages": {"503": {"file": "dgate.yaml"}}}),
+            ),
+        ),
+        (
+            "PUT service/shop/new",
+            json!({"urls": ["unix:/missing/app.sock"]}),
+        ),
+    ] {
+        let detail = teams.refused("shop", request, body).await;
+        assert!(detail.contains("machine of the gateway"), "{detail}");
+    }
+    let mut files = rollout("shop");
+    files["changes"] = json!({"routes": [route("files", json!({"root": "."}))]});
+    files["changes"]["routes"][0]["name"] = "new".into();
+    for request in ["POST rollout", "POST rollout/apply"] {
+        teams.refused("shop", request, files.clone()).await;
+    }
+    // What an admin has set up stays, and the team maintains the rest of the route.
+    (teams.allowed("ops", put, route("files", json!({"root": "site"})))).await;
+    (teams.allowed("shop", "PATCH route/shop/new", json!({"paths": ["/y/**"]}))).await;
+    (teams.refused("shop", put, route("files", json!({"root": "site/.."})))).await;
+}
+
+/// Dry runs that would quote the secret, each after the module `shop/app` has got it and imports `lib`.
+fn attempts() -> Vec<(&'static str, Value)> {
+    let throws = "throw new Error([...process.env.KEY].reverse().join(''));";
+    let named =
+        |name: &str, source: String| json!({"namespace": "shop", "name": name, "source": source});
+    let mut own = named("new", throws.to_owned());
+    own["env"] = json!({"KEY": {"secret": "app"}});
+    let imported = named("lib", throws.to_owned());
+    let importing = named("new", format!(r#"import ".\x2fapp.ts"; {throws}"#));
+    let changes = json!({"modules": [imported]});
+    vec![
+        ("POST apply?dry_run=true", json!({"modules": [own]})),
+        ("POST apply?dry_run=true", json!({"modules": [importing]})),
+        ("POST apply?dry_run=true", changes.clone()),
+        ("POST apply?dry_run=true&reload=true", changes.clone()),
+        (
+            "POST rollout?dry_run=true",
+            json!({"namespace": "shop", "changes": changes}),
+        ),
+        ("PUT module/shop/new?dry_run=true", own.clone()),
+        (
+            "PATCH module/shop/app?dry_run=true",
+            json!({"source": throws}),
+        ),
+        ("POST check/module", own),
+    ]
+}
+
+#[tokio::test]
+async fn a_reader_runs_no_code_with_secrets() {
+    for watch_only in [false, true] {
+        let mut config = config(keys());
+        config["admin"]["watch_only"] = watch_only.into();
+        let modules = config["resources"]["modules"].as_array_mut().unwrap();
+        let source = "import './lib'; export const requestHandler = () => 'one';";
+        modules[0] = json!({"namespace": "shop", "name": "app", "source": source, "env": {"KEY": {"secret": "app"}}});
+        modules.push(json!({"namespace": "shop", "name": "lib", "source": "export {}"}));
+        let stored = json!({"modules": modules[0..1]});
+        let teams = Teams(Process::start(config));
+        let (who, code) = match watch_only {
+            true => ("ops", "watch_only"),
+            false => ("guest", "forbidden"),
+        };
+        for (request, body) in attempts() {
+            let reply = teams.ask(who, request, body).await;
+            assert_eq!(reply.json()["code"], code, "{request}: {}", reply.text());
+        }
+        let apart =
+            json!({"modules": [{"namespace": "shop", "name": "new", "source": "export {}"}]});
+        for harmless in [stored, apart] {
+            teams
+                .allowed(who, "POST apply?dry_run=true", harmless)
+                .await;
+        }
+        // `permissions.secrets` does not apply at the top level.
+        let source =
+            "import * as secrets from 'dgate/secrets'; throw new Error(await secrets.get('app'));";
+        let body = json!({"source": source, "permissions": {"secrets": ["app"]}});
+        let reply = teams
+            .ask(who, "PUT module/shop/new?dry_run=true", body)
+            .await;
+        assert!(!reply.text().contains("hush"), "{}", reply.text());
+    }
+}
