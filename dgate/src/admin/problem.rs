@@ -38,6 +38,10 @@ impl Refusal {
         Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
     }
 
+    pub(super) fn forbidden(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", detail)
+    }
+
     pub(super) fn conflict(code: &'static str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, code, detail)
     }
@@ -84,6 +88,14 @@ impl Refusal {
         self
     }
 
+    /// Shortens the pointers of its errors.
+    pub(super) fn with_pointers(mut self, shorten: fn(&str) -> &str) -> Self {
+        for error in &mut self.errors {
+            error.pointer = shorten(&error.pointer).to_owned();
+        }
+        self
+    }
+
     /// Adds a field to the document.
     pub(super) fn with(mut self, name: &'static str, value: Json) -> Self {
         self.more = Some((name, value));
@@ -103,6 +115,11 @@ impl From<Rejection> for Refusal {
             Rejection::Revision { current, .. } => {
                 Self::conflict("revision_mismatch", detail).with("current_revision", current.into())
             }
+            Rejection::Changed { .. } | Rejection::Forgotten { .. } => {
+                Self::conflict("revision_mismatch", detail)
+            }
+            Rejection::Owned(_) => Self::conflict("owned", detail),
+            Rejection::Forbidden(_) => Self::forbidden(detail),
             Rejection::Precondition(_) => Self::precondition(detail),
             Rejection::NotFound(_) | Rejection::NoRevision(_) | Rejection::NoRollout(_) => {
                 Self::not_found(detail)

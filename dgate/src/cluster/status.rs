@@ -59,6 +59,7 @@ impl Cluster {
                 Vec::new()
             },
             halted: self.is_halted(),
+            stale: self.control.stale().is_some(),
             stopping: self.is_stopping(),
             no_majority: self.lacks_majority(),
         }
@@ -268,6 +269,8 @@ impl Cluster {
                 "role": role,
                 "term": status.map_or(0, |s| s.term),
                 "applied_revision": status.map(|s| s.applied_revision),
+                "applied_index": status.map(|s| s.applied),
+                "stale": status.is_some_and(|s| s.stale),
                 "state_hash": status.map(|s| &s.state_hash),
                 "reachable": seen.error.is_none(),
                 "lag": self.lag(status.map_or(0, |s| s.applied)),

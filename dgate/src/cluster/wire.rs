@@ -338,6 +338,9 @@ pub(crate) struct NodeStatus {
     /// It reaches no majority of the voters.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) no_majority: bool,
+    /// It cannot compile its state, and serves an older revision.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) stale: bool,
 }
 
 impl NodeStatus {

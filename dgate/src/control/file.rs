@@ -12,7 +12,7 @@ use crate::config::Node;
 use crate::ledger::{
     Command, Declaration, Entry, FileMark, FormerFile, Ledger, references, secrets,
 };
-use crate::resource::{FileDigest, Key, Kind, READ_ONLY, Spec, State, read_bundle};
+use crate::resource::{FileDigest, Key, Kind, Spec, State, is_read_only, read_bundle};
 use crate::snapshot::Globals;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,6 +108,7 @@ impl Control {
                 }
                 Some(_) => (self.after_upgrade(&current, &items)?, Vec::new()),
             };
+            let taken = self.taken(&current, &ops)?;
             let declares = Arc::new(list(&items));
             let mut declaration = Declaration {
                 declares: declares.clone(),
@@ -144,8 +145,10 @@ impl Control {
             };
             applied.warnings.extend(outdated.warnings());
             applied.warnings.extend(withheld.warnings());
+            applied.warnings.extend(taken.warnings());
             if !dry_run {
                 withheld.log();
+                taken.log();
             }
             if let (Some(former), false) = (former, dry_run) {
                 name_undeclared(&self.committed(), &former, &declares);
@@ -294,7 +297,7 @@ fn digest(state: &State, kind: Kind, item: Option<&Node>) -> FileDigest {
     let mut json = item.map_or(Json::Null, Node::to_json);
     let mut sensitive = None;
     if let Json::Object(fields) = &mut json {
-        fields.retain(|name, _| !READ_ONLY.contains(&name.as_str()));
+        fields.retain(|name, _| !is_read_only(name));
         sensitive = match kind {
             Kind::Consumer => fields.remove("credentials"),
             Kind::Secret => fields.remove("data"),

@@ -14,6 +14,7 @@ impl Control {
         globals: Option<Globals>,
     ) -> Result<Applied, Rejection> {
         let nothing = entry.change.ops.is_empty()
+            && entry.options.owner.is_none()
             && matches!(
                 entry.command,
                 Command::Change {
@@ -23,9 +24,9 @@ impl Control {
             )
             && entry.command.file().is_none_or(|file| {
                 let noted = |(key, digest)| {
-                    self.committed()
-                        .get(key)
-                        .is_none_or(|stored| stored.file.as_ref() == Some(digest))
+                    self.committed().get(key).is_none_or(|stored| {
+                        stored.file.as_ref() == Some(digest) || stored.owner.is_some()
+                    })
                 };
                 file.dropped.is_empty() && file.declares.iter().all(noted)
             });

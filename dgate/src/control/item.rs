@@ -1,11 +1,11 @@
 //! A resource of the configuration file, for the modules that decide whether it is written.
 
 use super::Op;
-use crate::resource::{FileDigest, Key, Spec, State};
+use crate::resource::{FileDigest, Holder, Key, Spec, State};
 use std::collections::BTreeSet;
 
 /// The author of the revisions that a file creates.
-pub(super) const AUTHOR: &str = "config file";
+pub(super) const AUTHOR: &str = Holder::FILE;
 
 /// A resource in the file.
 pub(super) struct Item {

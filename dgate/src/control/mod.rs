@@ -9,6 +9,7 @@
 //! The modules `file`, `outdated`, `withheld`, `pipeline`, `rollback` and `rollout` only create the changeset.
 
 mod file;
+mod findings;
 mod follow;
 mod item;
 mod log;
@@ -26,6 +27,7 @@ mod rollout;
 #[cfg(feature = "js")]
 mod schedule;
 mod stale;
+mod taken;
 mod withheld;
 mod writer;
 
@@ -48,6 +50,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use dgate_core::Registry;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 use writer::{Activation, Outcome, Writer};
 
 /// The state, and the snapshot that serves requests. There is one writer at a time, and readers never wait.
@@ -58,6 +61,8 @@ pub struct Control {
     snapshot: Arc<ArcSwap<Snapshot>>,
     /// The `turn` of the current snapshot.
     live: Mutex<u64>,
+    /// The revision of the current state.
+    revisions: watch::Sender<u64>,
     stale: ArcSwapOption<Stale>,
     /// Why the configuration file was not applied at the start.
     conflict: OnceLock<String>,
@@ -90,15 +95,19 @@ impl Control {
 
     /// Adds to the counter in a document. Blocks.
     #[cfg(feature = "admin")]
-    pub(crate) fn increment(
+    pub(crate) fn increment_by(
         &self,
+        author: String,
         key: crate::resource::Key,
         increment: crate::resource::Increment,
         options: Options,
     ) -> Result<Applied, Rejection> {
         let command = crate::ledger::Command::Increment(Box::new((key, increment)));
-        let entry = Entry::of(command, ChangeSet::default(), options);
-        write_documents(&self.ledger, entry)
+        let change = ChangeSet {
+            author,
+            ..ChangeSet::default()
+        };
+        write_documents(&self.ledger, Entry::of(command, change, options))
     }
 
     /// Takes an entry through all steps. It also replaces the global settings, because each may need the other.
@@ -107,6 +116,8 @@ impl Control {
         mut entry: Entry,
         globals: Option<Globals>,
     ) -> Result<Applied, Rejection> {
+        self.find_declarations(&mut entry);
+        self.find_missing(&mut entry)?;
         // Passwords are hashed before the lock, because that is slow, and before the ledger records the changeset:
         // hashes contain random salts, which all copies of the ledger must share.
         #[cfg(feature = "seal")]
@@ -152,7 +163,9 @@ impl Control {
         }
         self.snapshot.store(next.snapshot);
         rollout::log(&before, &next.state);
+        let revision = next.state.revision();
         self.ledger.publish(next.state);
+        (self.revisions).send_if_modified(|known| std::mem::replace(known, revision) != revision);
         self.wake_supervisor();
         self.wake_notifier();
         #[cfg(feature = "js")]
@@ -195,6 +208,7 @@ impl Control {
         let nothing = Arc::new(Snapshot::default());
         Self {
             registry: compiler.registry().clone(),
+            revisions: watch::Sender::new(ledger.published().revision()),
             ledger,
             writer: Mutex::new(Writer::new(compiler, nothing.clone())),
             snapshot: Arc::new(ArcSwap::new(nothing)),
@@ -241,6 +255,12 @@ impl Control {
     /// own write becomes durable together with it.
     pub(crate) fn committed(&self) -> Arc<State> {
         self.ledger.committed()
+    }
+
+    /// Follows the revision of [`Self::state`].
+    #[cfg(feature = "admin")]
+    pub(crate) fn revisions(&self) -> watch::Receiver<u64> {
+        self.revisions.subscribe()
     }
 
     /// The ledger with the state, the documents and the revisions.

@@ -166,6 +166,7 @@ impl StateStore for ModuleStores {
                 after,
                 limit,
                 except: None,
+                owner: None,
             })
         };
         let page = match tokio::task::spawn_blocking(read).await {

@@ -109,8 +109,9 @@ impl Control {
             .filter(|key| !declared.contains(key) && present(key).is_some());
         let (documents, resources): (Vec<_>, Vec<_>) =
             (items.iter()).partition(|item| item.key.kind == Kind::Document);
-        let differing =
-            (resources.into_iter()).filter(|item| present(&item.key) != Some(&item.digest));
+        let differing = (resources.into_iter()).filter(|item| {
+            present(&item.key) != Some(&item.digest) && !current.is_in_pipeline(&item.key)
+        });
         let keys = differing
             .clone()
             .map(|item| &item.key)

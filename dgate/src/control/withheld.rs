@@ -44,7 +44,7 @@ impl Control {
                 false => edits.insert(&item.key, Some(item)),
             };
         }
-        edits.retain(|key, _| has_versions(key.kind));
+        edits.retain(|key, _| has_versions(key.kind) && !current.is_in_pipeline(key));
 
         let mut withheld = Withheld::default();
         for rollout in self.owners(current, &edits)? {

@@ -1,10 +1,13 @@
 //! Changesets: the requested operations and their result.
 
+use super::Scope;
 use super::documents::StoredDocument;
-use crate::resource::{Bundle, Document, Key, Kind, Spec, State};
+use super::dry_run::DryRun;
+use crate::resource::{Bundle, Document, Holder, Key, Kind, Spec, State};
 use crate::snapshot::Warning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of resources that a message lists, and of documents that block a deletion.
@@ -35,6 +38,17 @@ pub enum Op {
     Delete(Key),
 }
 
+impl Op {
+    /// The resource or document that it names.
+    pub(crate) fn key(&self) -> Key {
+        match self {
+            Self::Put(spec, _) | Self::Restore(spec) => spec.key(),
+            Self::Write(new) => Key::document(&new.namespace, &new.collection, &new.id),
+            Self::Delete(key) => key.clone(),
+        }
+    }
+}
+
 impl ChangeSet {
     /// Puts all resources of a bundle.
     pub fn bundle(bundle: Bundle) -> Self {
@@ -57,6 +71,11 @@ impl ChangeSet {
             ops: vec![op],
             ..Self::default()
         }
+    }
+
+    /// The value of `updated_by` for what it writes.
+    pub(super) fn signature(&self) -> Option<Arc<str>> {
+        (!self.author.is_empty()).then(|| self.author.as_str().into())
     }
 
     /// The key of the deleted resource, if the changeset only deletes one.
@@ -114,6 +133,69 @@ pub struct Options {
     /// Rejects what only gets a warning in files and stored data. New writes of the Admin API set it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) strict: bool,
+    /// The pipeline whose files the changeset has. It gets what they declare, and loses what they no longer do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<String>,
+    /// With `owner`: takes resources of other owners, and accepts files without any of its own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) take: bool,
+    /// With `owner`: the changeset has only this part of the files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<Part>,
+    /// No resource that the changeset changes may have changed after this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unchanged_since: Option<u64>,
+    /// What the author may change, unless that is everything.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) scope: Option<Scope>,
+    /// What the proposing node has found out for the options above.
+    #[serde(skip_serializing_if = "Findings::is_empty")]
+    pub(crate) findings: Findings,
+}
+
+/// A part of files that are too large for one change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Part {
+    /// All resources. Further documents follow.
+    Resources,
+    /// Some of the documents.
+    Documents,
+}
+
+/// Facts that only the proposing node has: passwords before they are hashed, and a history of its own length. The keys
+/// are those of resources, as [`Key`] displays them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Findings {
+    /// With `owner`: the digests of `credentials` and `data` in the files.
+    pub(crate) declared: BTreeMap<String, Box<str>>,
+    /// With `unchanged_since`: the resources that have been missing since then.
+    pub(crate) missing: BTreeSet<String>,
+    /// The owners that restored resources get back.
+    pub(crate) holders: BTreeMap<String, Holder>,
+}
+
+impl Findings {
+    fn is_empty(&self) -> bool {
+        self.declared.is_empty() && self.missing.is_empty() && self.holders.is_empty()
+    }
+}
+
+impl Options {
+    /// The owner whose resources are deleted if the changeset lacks them.
+    pub(crate) fn pruning_owner(&self) -> Option<&str> {
+        let has_resources = self.part != Some(Part::Documents);
+        self.owner.as_deref().filter(|_| has_resources)
+    }
+
+    /// Whether a release without owners and roles would ignore one of the options.
+    pub(super) fn needs_teams(&self) -> bool {
+        self.owner.is_some()
+            || self.unchanged_since.is_some()
+            || self.scope.is_some()
+            || !self.findings.is_empty()
+    }
 }
 
 /// The result of a changeset.
@@ -137,6 +219,8 @@ pub struct Applied {
     pub(crate) counter: Option<i64>,
     /// Whether more documents were deleted than `changes` lists.
     pub(crate) unlisted: bool,
+    /// Set for a dry run.
+    pub(super) dry_run: Option<Arc<DryRun>>,
 }
 
 /// One change.
@@ -181,12 +265,36 @@ impl Applied {
         }
     }
 
-    /// The response of `apply`.
+    /// The response of `apply`. For a dry run, each change has the declared fields `before` and `after` it.
     pub fn to_json(&self) -> Json {
-        let changes: Vec<_> = self.changes.iter().map(Change::to_json).collect();
-        let mut answer = json!({"revision": self.revision, "changes": changes});
+        let mut answer = self.summary();
+        answer["changes"] = self.changes.iter().map(|c| self.show(c)).collect();
+        answer
+    }
+
+    /// [`Self::to_json`] as text, which takes a tenth of the memory.
+    #[cfg(feature = "admin")]
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = String::from(r#"{"changes":["#);
+        for (at, change) in self.changes.iter().enumerate() {
+            text += if at == 0 { "" } else { "," };
+            text += &self.show(change).to_string();
+        }
+        text + "]," + &self.summary().to_string()[1..]
+    }
+
+    fn summary(&self) -> Json {
+        let mut answer = json!({"revision": self.revision});
         self.add_warnings(&mut answer);
         answer
+    }
+
+    fn show(&self, change: &Change) -> Json {
+        let mut json = change.to_json();
+        if let Some(dry_run) = &self.dry_run {
+            dry_run.show(&change.key, &mut json);
+        }
+        json
     }
 
     /// Adds `warnings` to a response, if there are any.

@@ -1,5 +1,6 @@
 //! Writes a changeset as one batch: resources, documents, its revision, and the counters.
 
+use super::dry_run::DryRun;
 use super::record::Record;
 use super::revisions::NewRevision;
 use super::sources::Sources;
@@ -22,8 +23,6 @@ impl Ledger {
         let mut inner = self.inner.lock();
         let turn = self.removal.turn()?;
         let (entry, mut warnings) = (planned.entry, planned.kept);
-        let kept = warnings.len();
-        warnings.extend(planned.warnings);
         let options = &entry.options;
         let before = self.committed();
         let index = entry.index.unwrap_or(inner.meta.applied + 1);
@@ -32,7 +31,10 @@ impl Ledger {
         let file = entry.command.file().filter(|_| entry.position.is_none());
         let file = file.map(|d| d.declares.clone());
         let writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
-        let writes = writes.all(planned.documents, &planned.emptied)?;
+        let mut writes = writes.all(planned.documents, &planned.emptied)?;
+        warnings.append(&mut writes.kept);
+        let kept = warnings.len();
+        warnings.extend(planned.warnings);
         let configured = planned.changes.len();
         let mut applied = Applied {
             revision: after.revision(),
@@ -43,13 +45,20 @@ impl Ledger {
             unlisted: !writes.marked.is_empty(),
             warnings,
             kept,
+            dry_run: None,
         };
         applied.changes.extend(writes.changes());
         let file = file.filter(|new| *new != inner.file || inner.meta.former_file.is_some());
         let nothing = applied.changes.is_empty() && file.is_none() && Arc::ptr_eq(&before, &after);
         if options.dry_run || (nothing && entry.index.is_none()) {
+            let dry_run = options.dry_run.then(|| DryRun {
+                before: before.clone(),
+                after,
+                documents: writes.into_shown(),
+            });
             return Ok(Applied {
                 revision: before.revision(),
+                dry_run: dry_run.map(Arc::new),
                 state: before,
                 ..applied
             });

@@ -5,6 +5,7 @@ use super::removal::Portion;
 use super::{Ledger, LedgerError, PAGE_BYTES, layout};
 use crate::resource::{Document, FileDigest, Key, Spec};
 use serde_json::Value as Json;
+use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Maximum size of a document in bytes of JSON.
@@ -26,6 +27,9 @@ pub(crate) struct StoredDocument {
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
     pub(crate) expires_at: Option<OffsetDateTime>,
+    pub(crate) updated_by: Option<Arc<str>>,
+    /// The name of its owner, which may be the configuration file.
+    pub(crate) owner: Option<String>,
 }
 
 /// The filter and the position of a list of documents.
@@ -41,6 +45,8 @@ pub(crate) struct DocumentQuery<'a> {
     pub(crate) limit: usize,
     /// A namespace whose documents are left out.
     pub(crate) except: Option<&'a str>,
+    /// Only the documents of this owner. `Some(None)` selects those of nobody.
+    pub(crate) owner: Option<Option<&'a str>>,
 }
 
 /// A page of documents.
@@ -63,6 +69,8 @@ impl StoredDocument {
             created_at: head.created_at,
             updated_at: head.updated_at,
             expires_at: head.expires_at,
+            owner: head.holder().name().map(str::to_owned),
+            updated_by: head.updated_by,
         }
     }
 
@@ -82,6 +90,12 @@ impl StoredDocument {
         json["revision"] = self.revision.into();
         json["created_at"] = crate::resource::rfc3339(self.created_at).into();
         json["updated_at"] = crate::resource::rfc3339(self.updated_at).into();
+        if let Some(author) = self.updated_by.as_deref() {
+            json["updated_by"] = author.into();
+        }
+        if let Some(owner) = self.owner.as_deref() {
+            json["owner"] = owner.into();
+        }
         json
     }
 }
@@ -200,7 +214,11 @@ impl Ledger {
         let mut page = DocumentPage::default();
         let mut held = 0;
         self.scan_documents(&from, &end, &mut |key, record, bytes| {
-            if !record.lives(now) || query.except == Some(&*key.namespace) {
+            let is_foreign = |owner| record.head.holder().name() != owner;
+            if !record.lives(now)
+                || query.except == Some(&*key.namespace)
+                || query.owner.is_some_and(is_foreign)
+            {
                 return Ok(true);
             }
             if page.items.len() == query.limit || held > PAGE_BYTES {

@@ -83,7 +83,7 @@ struct WrittenFile {
 
 impl Entry {
     /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
-    pub(crate) const KINDS: &str = "ciopuh";
+    pub(crate) const KINDS: &str = "ciopuhw";
 
     /// The letter of its kind. An entry needs a new letter if the previous release would apply it differently.
     pub(crate) fn kind(&self) -> char {
@@ -102,6 +102,13 @@ impl Entry {
             |op: &Op| matches!(op, Op::Put(spec, _) | Op::Restore(spec) if needs_routing(spec));
         match &self.command {
             // A release that knows this letter knows the following ones too.
+            _ if self.options.needs_teams() => 'w',
+            Command::Rollout(command)
+                if matches!(**command, RolloutCommand::Steer { .. })
+                    && !self.change.message.is_empty() =>
+            {
+                'w'
+            }
             _ if self.change.ops.iter().any(has_routing) => 'h',
             _ if self.change.ops.iter().any(writes_record) => 'p',
             Command::Increment(counter) if is_plugin_record(&counter.0) => 'p',
@@ -145,6 +152,7 @@ impl Entry {
             self.command,
             Command::Change { file: None, .. } | Command::Increment(_)
         ) && !self.options.prune
+            && self.options.pruning_owner().is_none()
             && self.change.only_documents()
     }
 

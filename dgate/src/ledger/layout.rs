@@ -17,6 +17,8 @@ const EXPIRIES: &str = "expiry/";
 pub(super) const FILE: &str = "file/";
 /// Exists once the configuration file of this cluster node has declared something.
 pub(super) const HAD_FILE: &[u8] = b"had_file";
+/// The documents of each owner. Each node has its own index, which may also list documents that are gone.
+const OWNED: &str = "owned/";
 /// The position in the log of a cluster.
 pub(super) const POSITION: &[u8] = b"position";
 /// The marks of deleted documents that this node has not removed yet. Other nodes have no copy.
@@ -128,6 +130,16 @@ pub(super) fn document_key(text: &[u8]) -> Option<Key> {
     let text = std::str::from_utf8(text).ok()?.strip_prefix(DOCUMENTS)?;
     let mut parts = text.splitn(3, '\0');
     Some(Key::document(parts.next()?, parts.next()?, parts.next()?))
+}
+
+/// The common prefix of the index of an owner's documents. The key of a document follows it.
+pub(super) fn owned_by(owner: &str) -> Vec<u8> {
+    format!("{OWNED}{owner}\0").into_bytes()
+}
+
+/// Lists a document in the index of its owner.
+pub(super) fn owned(owner: &str, key: &Key) -> Vec<u8> {
+    [owned_by(owner), document(key)].concat()
 }
 
 /// The mark for the key of a document, or for a prefix of such keys.

@@ -5,10 +5,12 @@
 //! batch, so a crash leaves all of them or none. [`Ledger::sync`] makes them durable. The whole configuration is in
 //! memory ([`State`]). Documents and the history are read from the store.
 
+mod authors;
 mod change;
 mod command;
 mod commit;
 mod documents;
+mod dry_run;
 mod entry;
 mod error;
 mod file;
@@ -25,6 +27,7 @@ mod rejection;
 mod removal;
 mod revisions;
 pub(crate) mod rollouts;
+mod scope;
 #[cfg(feature = "seal")]
 pub(crate) mod sealed_records;
 mod sources;
@@ -33,18 +36,24 @@ mod transfer;
 mod view;
 mod writes;
 
+pub(crate) use change::Part;
 pub use change::{Applied, Change, ChangeSet, Op, Options};
 pub(crate) use command::{Command, Receipt, RolloutCommand};
 pub(crate) use documents::{DocumentPage, DocumentQuery, MAX_DATA, StoredDocument};
 pub(crate) use entry::Entry;
 pub use error::{LedgerError, Unreadable};
 pub(crate) use file::{Declaration, Declarations, FileMark, FormerFile};
-pub(crate) use plan::Planned;
+pub(crate) use plan::{Planned, is_reference};
 pub(crate) use plugin_records::{PLUGIN_RECORDS, is_plugin_record};
 pub use record::Codec;
 pub(crate) use referrers::{references, secrets};
 pub use rejection::Rejection;
 pub use revisions::{Changed, Revision};
+
+pub(crate) use crate::resource::Holder;
+#[cfg(feature = "admin")]
+pub(crate) use scope::Grant;
+pub(crate) use scope::Scope;
 
 use crate::resource::{DigestKey, FileDigest, Key, State, Stored};
 use crate::snapshot::split::Figures;
@@ -77,6 +86,7 @@ pub struct Ledger {
     history: u64,
     revision_at_start: u64,
     needs_old_keys: bool,
+    is_in_memory: bool,
     inner: Mutex<Inner>,
     removal: Removal,
     watchers: plugin_records::Watchers,
@@ -147,7 +157,23 @@ impl Ledger {
     /// # Errors
     /// The operating system provides no random numbers.
     pub fn in_memory() -> Result<Self, LedgerError> {
-        Self::open(Arc::new(MemoryStore::new()), Codec::default(), HISTORY)
+        let mut ledger = Self::open(Arc::new(MemoryStore::new()), Codec::default(), HISTORY)?;
+        ledger.is_in_memory = true;
+        Ok(ledger)
+    }
+
+    /// Whether the numbers of revisions start again after a restart.
+    #[cfg_attr(
+        not(feature = "admin"),
+        allow(dead_code, reason = "only the Admin API asks")
+    )]
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.is_in_memory
+    }
+
+    /// Whether all revisions after this one are still stored.
+    pub(crate) fn has_history_after(&self, revision: u64) -> bool {
+        self.inner.lock().meta.oldest <= revision.saturating_add(1)
     }
 
     /// Whether a store contains a ledger.
@@ -192,6 +218,7 @@ impl Ledger {
             history: history.max(1),
             revision_at_start: meta.revision,
             needs_old_keys: false,
+            is_in_memory: false,
             inner: Mutex::new(Inner {
                 meta,
                 file: Arc::default(),
@@ -246,9 +273,13 @@ impl Ledger {
             let (revision, created_at, updated_at) =
                 (record.revision, record.created_at, record.updated_at);
             let file = record.file.clone();
+            let (owner, author) = (record.owner.clone(), record.updated_by.clone());
             state.insert(self.spec(&key, record)?, revision, created_at, updated_at);
             state.set_file(&key, file);
+            state.set_owner(&key, owner);
+            state.set_author(&key, author);
         }
+        self.find_authors(&mut state);
         self.load_rollouts(&mut state)?;
         state.set_revision(meta.revision);
         Ok(state)

@@ -89,6 +89,7 @@ impl Ledger {
                 after,
                 limit: usize::MAX,
                 except: None,
+                owner: None,
             })?;
             all.extend(page.items.into_iter().map(|stored| self.record_of(stored)));
             after = page.next;

@@ -1,13 +1,14 @@
 //! The stored form of resources, documents and counters. Sensitive fields are sealed, which means encrypted, before
 //! they are written, and opened after they are read. Without a sealer they are stored in plain text.
 
-use super::{FormerFile, Unreadable};
+use super::{FormerFile, Unreadable, layout};
 use crate::config::Node;
-use crate::resource::{FileDigest, Key, Spec, Stored};
+use crate::resource::{FileDigest, Holder, Key, Owner, Spec, Stored};
 #[cfg(feature = "seal")]
 use crate::store::Sealer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
+use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// Seals and opens sensitive values.
@@ -57,6 +58,17 @@ pub(super) struct Record {
     /// The digest from the configuration file, if it declares the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<FileDigest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<Owner>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) updated_by: Option<Arc<str>>,
+}
+
+impl Record {
+    /// Who it belongs to.
+    pub(super) fn holder(&self) -> Holder {
+        Holder::of(self.owner.as_ref(), self.file.as_ref())
+    }
 }
 
 impl Codec {
@@ -115,6 +127,8 @@ impl Codec {
             sealed,
             source: None,
             file: stored.file.clone(),
+            owner: stored.owner.clone(),
+            updated_by: stored.updated_by.clone(),
         }
     }
 
@@ -190,7 +204,31 @@ pub(super) struct DocumentHead {
     /// The digest from the configuration file, if it declares the document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<FileDigest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<Owner>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) updated_by: Option<Arc<str>>,
 }
+
+impl DocumentHead {
+    /// Who it belongs to.
+    pub(super) fn holder(&self) -> Holder {
+        Holder::of(self.owner.as_ref(), self.file.as_ref())
+    }
+
+    /// The keys under which the document is found by its expiry and by its owner.
+    pub(super) fn indexes(&self, key: &Key) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let expiry = self.expires_at.map(|at| layout::expiry(millis(at), key));
+        let owned = self
+            .owner
+            .as_ref()
+            .map(|owner| layout::owned(&owner.name, key));
+        expiry.into_iter().chain(owned)
+    }
+}
+
+/// A document before and after a changeset.
+pub(super) type Versions = (Option<Box<DocumentRecord>>, Option<Box<DocumentRecord>>);
 
 /// A stored document.
 #[derive(Clone, Debug)]

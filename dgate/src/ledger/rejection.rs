@@ -76,6 +76,36 @@ pub enum Rejection {
     /// This node does not follow its cluster, for the given reason.
     #[error("{0}; nothing was changed: send the change to another node")]
     Detached(String),
+    /// The change names resources of another owner, or none of its own.
+    #[error("{0}")]
+    Owned(String),
+    /// The role of the author does not allow the change.
+    #[error("{0}")]
+    Forbidden(String),
+    /// A resource that the change would write or delete has changed after the given revision.
+    #[error(
+        "{key} has changed in revision {revision}, after revision {since}: review that change first"
+    )]
+    Changed {
+        /// The resource.
+        key: Key,
+        /// The revision that has changed it last.
+        revision: u64,
+        /// The given revision.
+        since: u64,
+    },
+    /// The change would create a resource, and the history no longer tells whether it was deleted after the given
+    /// revision.
+    #[error(
+        "{key} may have been deleted after revision {since}, which is older than the stored history: review the change \
+         again"
+    )]
+    Forgotten {
+        /// The resource.
+        key: Key,
+        /// The given revision.
+        since: u64,
+    },
 }
 
 impl From<StoreError> for Rejection {
@@ -117,6 +147,21 @@ impl Rejection {
     /// A single error at a JSON pointer of the input.
     pub(crate) fn invalid(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::Invalid(vec![Diagnostic::new(pointer, Span::NONE, detail)])
+    }
+
+    /// The error for resources or documents of other owners, each with the name of its owner.
+    pub(super) fn owned(all: &[(Key, String)]) -> Self {
+        let named = all.iter().take(NAMED);
+        let mut named: Vec<_> = named
+            .map(|(key, owner)| format!("{key} belongs to `{owner}`"))
+            .collect();
+        if all.len() > NAMED {
+            named.push(format!("and {} more have other owners", all.len() - NAMED));
+        }
+        Self::Owned(format!(
+            "{}: correct the files, or take over with `--take` (`take=true`)",
+            named.join(", ")
+        ))
     }
 
     /// All errors, one by one.

@@ -308,3 +308,43 @@ async fn reports_invalid_resources() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn every_node_knows_the_owners_and_no_file_changes_what_was_taken() {
+    let first = node(1, &free_address(), json!({"bootstrap": true}));
+    declare(&first, routes("file")).await;
+    let files = |text: &str, ids: &[&str]| {
+        let document = |id| json!({"collection": "c", "id": id, "data": 0});
+        let documents: Vec<_> = ids.iter().map(document).collect();
+        json!({"routes": [route(text)], "collections": [{"name": "c"}], "documents": documents})
+    };
+    let run = async |node: &Process, files: Value| {
+        let answer = insist(node, "POST", "apply?owner=web&take=true", Some(files)).await;
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    };
+    run(&first, files("v1", &["a", "b"])).await;
+    change(&first, "document/default/c/a", json!({"data": 7})).await;
+
+    let second = learner(&first, &free_address()).await;
+    declare(&second, routes("newer file")).await;
+    declare(&first, json!({})).await;
+    assert_eq!(served(&second).await, "v1");
+    run(&second, files("v2", &["a"])).await;
+    for node in [&first, &second] {
+        assert_eq!(served(node).await, "v2");
+        let read = async |path| ask(node, "GET", path, None).await.json();
+        assert_eq!(read("route/default/r").await["owner"], "web");
+        assert_eq!(read("document/default/c/a").await["data"], 7);
+        assert!(read("document/default/c/b").await["owner"].is_null());
+    }
+    let status = ask(&first, "GET", "cluster", None).await.json();
+    let nodes = &status["nodes"];
+    assert!(
+        nodes[1]["applied_index"].is_u64() && nodes[1]["stale"] == false,
+        "{status}"
+    );
+
+    run(&second, json!({})).await;
+    let gone = insist(&first, "GET", "route/default/r?consistent=true", None).await;
+    assert_eq!(gone.status, 404);
+}

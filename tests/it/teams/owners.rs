@@ -1,1 +1,461 @@
-//! owners
+//! Owners, `updated_by`, `unchanged_since` and the details of dry runs, over the Admin API of the real binary.
+
+#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
+
+use dgate_tests::client::{DEADLINE, poll_until};
+use dgate_tests::gateway::call;
+use dgate_tests::process::Process;
+use serde_json::{Value, json};
+
+const URL: &str = "http://127.0.0.1:9";
+
+struct Gateway(Process);
+
+impl Gateway {
+    fn new() -> Self {
+        Self(Process::start(json!({})))
+    }
+
+    async fn ask(&self, method: &str, path: &str, body: Option<Value>, status: u16) -> Value {
+        let url = format!("/api/v1/{path}");
+        let answer = call(self.0.admin_addr(), method, &url, &[], body).await;
+        let is_expected = answer.status == status || (status == 200 && answer.status / 100 == 2);
+        assert!(is_expected, "{method} {path}: {}", answer.text());
+        serde_json::from_str(&answer.text()).unwrap_or_default()
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.ask("GET", path, None, 200).await
+    }
+
+    async fn put(&self, path: &str, body: Value) -> Value {
+        self.ask("PUT", path, Some(body), 200).await
+    }
+
+    async fn apply(&self, query: &str, files: &Value) -> Value {
+        let path = format!("apply?{query}");
+        self.ask("POST", &path, Some(files.clone()), 200).await
+    }
+
+    /// Returns the detail of a conflict.
+    async fn refuse(&self, query: &str, files: &Value, code: &str) -> String {
+        let path = format!("apply?{query}");
+        let problem = self.ask("POST", &path, Some(files.clone()), 409).await;
+        assert_eq!(problem["code"], code, "{problem}");
+        problem["detail"].as_str().unwrap().to_owned()
+    }
+
+    async fn owner(&self, path: &str) -> Value {
+        self.get(path).await["owner"].take()
+    }
+
+    async fn reload(&self, resources: Value) {
+        let reloads = || {
+            self.0
+                .output()
+                .matches("configuration file reloaded")
+                .count()
+        };
+        let before = reloads();
+        self.0.reload(json!({"resources": resources}));
+        poll_until(DEADLINE, "the reload", async || reloads() > before).await;
+    }
+}
+
+/// A namespace with services.
+fn site(namespace: &str, names: &[&str]) -> Value {
+    let service = |name| json!({"namespace": namespace, "name": name, "urls": [URL]});
+    let services: Vec<_> = names.iter().map(service).collect();
+    json!({"namespaces": [{"name": namespace}], "services": services})
+}
+
+fn with(mut files: Value, kind: &str, item: Value) -> Value {
+    match files[kind].as_array_mut() {
+        Some(items) => items.push(item),
+        None => files[kind] = json!([item]),
+    }
+    files
+}
+
+/// The items of `changes` or `warnings`, as `delete service shop/cart`.
+fn listed(answer: &Value, field: &str) -> Vec<String> {
+    let line = |item: &Value| {
+        let words = ["op", "kind", "key"].map(|name| item[name].as_str());
+        words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    };
+    answer[field]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(line)
+        .collect()
+}
+
+fn changes(answer: &Value) -> Vec<String> {
+    listed(answer, "changes")
+}
+
+/// A consumer, a secret and a counter with these values.
+fn values(key: &str, secret: &str, count: u64) -> Value {
+    let credentials =
+        json!([{"key": key}, {"basic": {"username": "ann", "password": "open sesame"}}]);
+    json!({
+        "consumers": [{"name": "ann", "credentials": credentials}],
+        "secrets": [{"name": "token", "data": secret}],
+        "collections": [{"name": "visits"}],
+        "documents": [{"collection": "visits", "id": "hits", "data": count}],
+    })
+}
+
+async fn rotate(gateway: &Gateway) {
+    let rotated = json!({"credentials": [{"key": "the-rotated-key-0123456789"}]});
+    gateway.put("consumer/default/ann", rotated).await;
+    gateway
+        .put("secret/default/token", json!({"data": "rotated"}))
+        .await;
+    gateway
+        .put("document/default/visits/hits", json!({"data": 7}))
+        .await;
+}
+
+#[tokio::test]
+async fn the_last_resource_of_a_namespace_is_deleted_and_other_namespaces_stay() {
+    let gateway = Gateway::new();
+    gateway.apply("", &site("other", &["by-hand"])).await;
+    let old = json!({"namespace": "other", "name": "old", "urls": [URL]});
+    gateway
+        .apply("owner=web", &with(site("shop", &["cart"]), "services", old))
+        .await;
+    let run = gateway.apply("owner=web", &site("shop", &["cart"])).await;
+    assert_eq!(changes(&run), ["delete service other/old"]);
+    let again = gateway.apply("owner=web", &site("shop", &["cart"])).await;
+    assert_eq!(again, json!({"changes": [], "revision": run["revision"]}));
+}
+
+#[tokio::test]
+async fn a_namespace_that_leaves_the_files_stays_for_its_contents() {
+    let gateway = Gateway::new();
+    let mut files = site("shop", &["cart"]);
+    gateway.apply("owner=web", &files).await;
+    files["namespaces"] = json!([]);
+    let run = gateway.apply("owner=web", &files).await;
+    assert_eq!(changes(&run), ["update namespace shop"]);
+    assert_eq!(listed(&run, "warnings"), ["namespace shop"]);
+    assert!(gateway.owner("namespace/shop").await.is_null());
+    assert_eq!(gateway.owner("service/shop/cart").await, "web");
+}
+
+#[tokio::test]
+async fn an_owner_that_leaves_keeps_what_other_teams_and_programs_need() {
+    let gateway = Gateway::new();
+    let mut orders = site("shop", &["cart", "pay"]);
+    orders["namespaces"][0]["tags"] = json!(["of orders"]);
+    gateway.apply("owner=orders", &orders).await;
+    let route = json!({"namespace": "shop", "name": "find", "paths": ["/"], "service": "pay"});
+    let search = with(site("shop", &[]), "routes", route);
+    let run = gateway.apply("owner=search&take=true", &search).await;
+    assert_eq!(changes(&run), ["create route shop/find"]);
+    gateway.put("consumer/shop/ann", json!({})).await;
+
+    let detail = gateway.refuse("owner=orders", &json!({}), "owned").await;
+    assert!(
+        detail.contains("shop/cart") && detail.contains("--take"),
+        "{detail}"
+    );
+    let run = gateway.apply("owner=orders&take=true", &json!({})).await;
+    let wanted = [
+        "delete service shop/cart",
+        "update namespace shop",
+        "update service shop/pay",
+    ];
+    assert_eq!(changes(&run), wanted);
+    assert_eq!(gateway.get("namespace/shop").await["tags"][0], "of orders");
+    gateway.get("consumer/shop/ann").await;
+}
+
+#[tokio::test]
+async fn a_resource_is_adopted_and_moved_without_being_created_again() {
+    let gateway = Gateway::new();
+    let files = site("shop", &["cart"]);
+    gateway.apply("", &files).await;
+    let created = gateway.get("service/shop/cart").await["created_at"].take();
+    gateway.apply("owner=old", &files).await;
+    let detail = gateway.refuse("owner=new", &files, "owned").await;
+    assert!(
+        detail.contains("shop/cart") && detail.contains("`old`"),
+        "{detail}"
+    );
+
+    let tried = gateway
+        .apply("owner=new&take=true&dry_run=true", &files)
+        .await;
+    let change = &tried["changes"][0];
+    assert_eq!(
+        [&change["before"]["owner"], &change["after"]["owner"]],
+        ["old", "new"]
+    );
+    gateway.apply("owner=new&take=true", &files).await;
+    assert_eq!(
+        changes(&gateway.apply("owner=old", &site("shop", &[])).await),
+        [""; 0]
+    );
+    let service = gateway.get("service/shop/cart").await;
+    assert_eq!(
+        (&service["created_at"], &service["owner"]),
+        (&created, &json!("new"))
+    );
+}
+
+#[tokio::test]
+async fn a_rollback_restores_owners_and_nothing_else_changes_them() {
+    let gateway = Gateway::new();
+    let first = gateway
+        .apply("owner=old", &site("shop", &["cart", "pay"]))
+        .await;
+    gateway
+        .apply("owner=new&take=true", &site("shop", &["cart"]))
+        .await;
+    gateway.apply("owner=old", &site("shop", &[])).await;
+    let by_hand = json!({"urls": [URL], "tags": ["by hand"], "owner": "me"});
+    assert_eq!(
+        gateway.put("service/shop/cart", by_hand).await["owner"],
+        "new"
+    );
+
+    let to = json!({"to": first["revision"]});
+    gateway.ask("POST", "rollback", Some(to), 200).await;
+    assert_eq!(gateway.owner("service/shop/cart").await, "old");
+    assert_eq!(gateway.owner("service/shop/pay").await, "old");
+    let history = gateway.get("revision").await;
+    let hashes = [0, 4].map(|at| &history["items"][at]["state_hash"]);
+    assert_eq!(hashes[0], hashes[1]);
+    assert_eq!(hashes[0], &history["items"][3]["state_hash"]);
+    assert!(!gateway.get("export").await.to_string().contains("owner"));
+}
+
+#[tokio::test]
+async fn rotated_values_stay_until_the_files_have_new_ones_also_after_a_restart() {
+    let gateway = Gateway(Process::start(json!({"storage": {}})));
+    let files = values("the-first-key-0123456789", "first", 0);
+    gateway.apply("owner=web", &files).await;
+    rotate(&gateway).await;
+    let author = gateway.get("secret/default/token").await["updated_by"].take();
+
+    let gateway = Gateway(gateway.0.kill().serve(&[]));
+    assert_eq!(changes(&gateway.apply("owner=web", &files).await), [""; 0]);
+    let secret = gateway.get("secret/default/token").await;
+    assert!(
+        author.is_string() && secret["updated_by"] == author,
+        "{secret}"
+    );
+    // A pull request from a fork has no values.
+    let mut without = files.clone();
+    without["secrets"] = json!([{"name": "token"}]);
+    without["consumers"] = json!([{"name": "ann"}]);
+    for files in [&without, &files] {
+        assert_eq!(changes(&gateway.apply("owner=web", files).await), [""; 0]);
+    }
+    let run = gateway
+        .apply(
+            "owner=web",
+            &values("the-second-key-0123456789", "second", 1),
+        )
+        .await;
+    assert_eq!(changes(&run).len(), 3, "{run}");
+    assert_eq!(gateway.get("document/default/visits/hits").await["data"], 1);
+}
+
+#[tokio::test]
+async fn a_move_out_of_the_configuration_file_keeps_rotated_values_and_ignores_the_file() {
+    let files = values("the-first-key-0123456789", "first", 0);
+    let gateway = Gateway(Process::start(json!({"resources": files})));
+    rotate(&gateway).await;
+    let hash = async || gateway.get("revision").await["items"][0]["state_hash"].take();
+    let before = hash().await;
+    assert!(
+        gateway
+            .refuse("owner=web", &files, "owned")
+            .await
+            .contains("config file")
+    );
+    gateway.apply("owner=web&take=true", &files).await;
+
+    gateway
+        .reload(values("the-second-key-0123456789", "second", 1))
+        .await;
+    assert!(gateway.0.output().contains("they have another owner"));
+    gateway.reload(json!({})).await;
+    assert_eq!(hash().await, before);
+    let counter = gateway.get("document/default/visits/hits").await;
+    assert_eq!(
+        (&counter["data"], &counter["owner"]),
+        (&json!(7), &json!("web"))
+    );
+}
+
+#[tokio::test]
+async fn secrets_and_documents_that_leave_the_files_stay_with_a_warning() {
+    let gateway = Gateway::new();
+    let files = values("the-first-key-0123456789", "first", 0);
+    gateway.apply("owner=web", &files).await;
+    let documents = json!({"documents": files["documents"]});
+    assert!(
+        gateway
+            .refuse("owner=other", &documents, "owned")
+            .await
+            .contains("visits/hits")
+    );
+
+    let consumers = json!({"consumers": files["consumers"]});
+    for query in [
+        "owner=web&part=documents",
+        "owner=web&part=documents&take=true",
+    ] {
+        assert_eq!(changes(&gateway.apply(query, &documents).await), [""; 0]);
+    }
+    let first = gateway
+        .apply("owner=web&part=resources&dry_run=true", &consumers)
+        .await;
+    assert_eq!(listed(&first, "warnings").len(), 2, "{first}");
+    let run = gateway.apply("owner=web", &consumers).await;
+    let kept = [
+        "secret default/token",
+        "collection default/visits",
+        "document default/visits/hits",
+    ];
+    assert_eq!(listed(&run, "warnings"), kept);
+    for key in kept {
+        assert!(gateway.owner(&key.replace(' ', "/")).await.is_null());
+    }
+    assert!(gateway.apply("owner=web", &consumers).await["warnings"].is_null());
+    let pruned = gateway.apply("prune=true", &consumers).await;
+    assert_eq!(listed(&pruned, "warnings"), kept[..2]);
+}
+
+#[tokio::test]
+async fn a_rollout_keeps_owners_and_a_new_owner_does_not_end_it() {
+    let gateway = Gateway::new();
+    let route = |tag: &str| json!({"namespace": "shop", "name": "r", "paths": ["/"], "service": "cart", "tags": [tag]});
+    let files = with(site("shop", &["cart"]), "routes", route("live"));
+    gateway.apply("", &files).await;
+    let rollout = json!({"namespace": "shop", "changes": {"routes": [route("new")]}});
+    gateway
+        .ask(
+            "POST",
+            "rollout/apply?owner=web",
+            Some(rollout.clone()),
+            400,
+        )
+        .await;
+    gateway.ask("POST", "rollout", Some(rollout), 201).await;
+    gateway.apply("owner=web", &files).await;
+    gateway.ask("POST", "rollout/1/promote", None, 200).await;
+    let route = gateway.get("route/shop/r").await;
+    assert_eq!([&route["tags"][0], &route["owner"]], ["new", "web"]);
+}
+
+#[tokio::test]
+async fn invalid_owners_and_combinations_are_rejected() {
+    let gateway = Gateway::new();
+    let long = format!("owner={}", "a".repeat(129));
+    for query in [
+        "owner=",
+        "owner=none",
+        "owner=config%20file",
+        &long,
+        "take=true",
+        "owner=a&prune=true",
+    ] {
+        gateway
+            .ask("POST", &format!("apply?{query}"), Some(json!({})), 400)
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn unchanged_since_finds_updates_deletions_and_new_versions_of_what_changes() {
+    let gateway = Gateway(Process::start(json!({"storage": {"history": 3}})));
+    gateway
+        .apply("owner=web", &site("shop", &["cart", "pay"]))
+        .await;
+    let refuse = async |since: u64, names: &[&str]| {
+        let query = format!("owner=web&unchanged_since={since}");
+        gateway
+            .refuse(&query, &site("shop", names), "revision_mismatch")
+            .await
+    };
+    gateway.ask("DELETE", "service/shop/pay", None, 200).await;
+    let detail = refuse(1, &["cart", "pay"]).await;
+    assert!(
+        detail.contains("shop/pay") && detail.contains("revision 2"),
+        "{detail}"
+    );
+    gateway
+        .put("service/shop/pay", json!({"urls": [URL]}))
+        .await;
+    assert!(refuse(1, &["cart", "pay"]).await.contains("revision 3"));
+    gateway.put("service/shop/cart", json!({"urls": []})).await;
+    assert!(refuse(3, &[]).await.contains("shop/cart"));
+    refuse(99, &["cart"]).await;
+    gateway.put("consumer/shop/ann", json!({})).await;
+    assert!(
+        refuse(1, &["cart", "new"])
+            .await
+            .contains("older than the stored history")
+    );
+
+    // The repetition of a run changes nothing, so nothing can conflict.
+    for _ in 0..2 {
+        gateway
+            .apply(
+                "owner=web&unchanged_since=4",
+                &site("shop", &["cart", "new"]),
+            )
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_dry_run_shows_both_versions_without_sensitive_values() {
+    let gateway = Gateway::new();
+    gateway
+        .apply(
+            "",
+            &values("the-first-key-0123456789", "the-first-secret", 0),
+        )
+        .await;
+    let files = values("the-second-key-0123456789", "the-second-secret", 1);
+    let tried = gateway
+        .apply(
+            "dry_run=true",
+            &with(files, "services", json!({"name": "s", "urls": []})),
+        )
+        .await;
+    let text = tried.to_string();
+    assert!(
+        ["first", "second", "sesame", "argon"]
+            .iter()
+            .all(|word| !text.contains(word)),
+        "{text}"
+    );
+    let [secret, _, service, document] = &tried["changes"].as_array().unwrap()[..] else {
+        panic!("{text}");
+    };
+    assert_eq!(
+        secret["before"],
+        json!({"namespace": "default", "name": "token"})
+    );
+    assert!(service["before"].is_null() && service["after"]["name"] == "s");
+    assert_eq!(
+        [&document["before"]["data"], &document["after"]["data"]],
+        [0, 1]
+    );
+
+    let path = "collection/default/visits?cascade=true&dry_run=true";
+    let tried = gateway.ask("DELETE", path, None, 200).await;
+    let document = &tried["changes"][1];
+    assert!(
+        document["before"]["data"] == 0 && document["after"].is_null(),
+        "{tried}"
+    );
+}

@@ -1,63 +1,94 @@
 //! Applies a bundle as one change, or shows what it or a reload would change.
 
-use crate::admin::blocking::{change_by, commit};
-use crate::admin::call::{Answer, Call};
-use crate::admin::messages::ApplyQuery;
+use crate::admin::auth::caller;
+use crate::admin::blocking::{change_by, commit, off_the_runtime};
+use crate::admin::call::{Answer, Call, raw_json};
+use crate::admin::messages::{ApplyQuery, Part};
 use crate::admin::problem::Refusal;
-use crate::control::{ChangeSet, Options};
-use crate::resource::{Bundle, EnvValue, Spec, State, read_bundle};
-use axum::Json;
-use axum::response::IntoResponse;
-use http::StatusCode;
+use crate::control::{Applied, ChangeSet, Options};
+use crate::ledger;
+use crate::resource::read_bundle;
+
+/// Maximum length of the name of an owner.
+const MAX_OWNER: usize = 128;
 
 pub(super) async fn apply(call: Call<ApplyQuery>) -> Answer {
-    let node = call.node()?;
-    let Call { shared, query, .. } = call;
-    if shared.policy.load().config.watch_only
-        && let Ok(bundle) = read_bundle(&node)
-    {
-        keep_secrets(&bundle, &shared.gateway.control().state())?;
+    check(&call.query).map_err(Refusal::malformed)?;
+    if call.query.reload {
+        return respond(try_reload(call).await?).await;
     }
-    if query.reload {
-        if !query.dry_run {
-            let detail = "reload only shows the changes of a reload: add dry_run=true";
-            return Err(Refusal::malformed(detail));
-        }
-        let applied = change_by(&shared, move |control| control.try_file(&node)).await?;
-        return Ok(Json(applied.to_json()).into_response());
-    }
-    let bundle = read_bundle(&node).map_err(Refusal::invalid)?;
+    // The parsed body is much larger than the bundle, so it ends here.
+    let bundle = read_bundle(&call.node()?).map_err(Refusal::invalid)?;
+    let (shared, query) = (call.shared.clone(), call.query.clone());
+    drop(call);
     let options = Options {
         dry_run: query.dry_run,
         prune: query.prune,
         bypass_document_validation: query.bypass_document_validation,
         expected_revision: query.expected_revision,
+        unchanged_since: query.unchanged_since,
+        owner: query.owner,
+        take: query.take,
+        part: query.part.map(|part| match part {
+            Part::Resources => ledger::Part::Resources,
+            Part::Documents => ledger::Part::Documents,
+        }),
         ..Options::default()
     };
     let change = ChangeSet {
         message: query.message.unwrap_or_default(),
         ..ChangeSet::bundle(bundle)
     };
-    let applied = commit(&shared, change, options).await?;
-    Ok(Json(applied.to_json()).into_response())
+    respond(commit(&shared, change, options).await?).await
 }
 
-/// A dry run executes the top level of a changed module with the secrets of its `env`, and returns its error. A reader
-/// must choose neither that code nor those secrets.
-fn keep_secrets(bundle: &Bundle, state: &State) -> Result<(), Refusal> {
-    for (spec, _) in bundle {
-        let Spec::Module(module) = spec else { continue };
-        let key = spec.key();
-        let is_stored = state.get(&key).is_some_and(|stored| {
-            matches!(&stored.spec, Spec::Module(old) if old.source == module.source && old.env == module.env)
-        });
-        let is_secret = |value| matches!(value, &EnvValue::Secret(_));
-        if !is_stored && module.env.values().any(is_secret) {
-            let detail = format!(
-                "this Admin API is read-only (admin.watch_only), and a dry run would run the changed {key} with its secrets: use `dgate check`"
-            );
-            return Err(Refusal::new(StatusCode::FORBIDDEN, "watch_only", detail));
-        }
+async fn try_reload(call: Call<ApplyQuery>) -> Answer<Applied> {
+    let caller = caller();
+    caller.require_all("a dry run of a reload")?;
+    let node = call.node()?;
+    let (control, read) = (call.control(), read_bundle(&node).unwrap_or_default());
+    off_the_runtime(move || {
+        caller.keep_secrets(read.iter().map(|(spec, _)| spec), &control.state())
+    })
+    .await?;
+    change_by(&call.shared, move |control| control.try_file(&node)).await
+}
+
+/// The response to a large dry run takes time.
+async fn respond(applied: Applied) -> Answer {
+    let text = off_the_runtime(move || Ok::<_, Refusal>(applied.to_text())).await?;
+    Ok(raw_json(text))
+}
+
+/// Checks the parameters against each other.
+fn check(query: &ApplyQuery) -> Result<(), String> {
+    let has_owner = query.owner.is_some();
+    let wrong = if query.reload && !query.dry_run {
+        "reload only shows the changes of a reload: add dry_run=true"
+    } else if query.reload && (has_owner || query.unchanged_since.is_some()) {
+        "reload cannot be combined with owner or unchanged_since: remove them"
+    } else if has_owner && query.prune {
+        "owner cannot be combined with prune: remove prune, because owner deletes what has left its files"
+    } else if !has_owner && (query.take || query.part.is_some()) {
+        "take and part need an owner: add owner=NAME"
+    } else {
+        return query.owner.as_deref().map_or(Ok(()), check_owner);
+    };
+    Err(wrong.to_owned())
+}
+
+fn check_owner(name: &str) -> Result<(), String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
+    if name.is_empty() || name.len() > MAX_OWNER || !name.chars().all(is_allowed) {
+        return Err(format!(
+            "invalid owner: use 1 to {MAX_OWNER} letters, digits and `._-/:@`, such as `shop-orders`"
+        ));
     }
-    Ok(())
+    match name {
+        "none" => Err(
+            "invalid owner: `none` selects resources without an owner, so choose another name"
+                .to_owned(),
+        ),
+        _ => Ok(()),
+    }
 }

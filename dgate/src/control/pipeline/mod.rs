@@ -11,7 +11,7 @@ pub(crate) use outcome::Outcome;
 
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection, rollout};
 use crate::ledger::rollouts::Action;
-use crate::ledger::{Command, Entry, RolloutCommand};
+use crate::ledger::{Command, Entry, RolloutCommand, Scope};
 use crate::resource::rollout::{Rollout, Settings, has_versions};
 use crate::resource::{Bundle, Key, Kind, Spec, State};
 use crate::snapshot::{Unfit, Warning};
@@ -28,6 +28,8 @@ pub(crate) struct Files {
     pub(crate) settings: Settings,
     pub(crate) prune: bool,
     pub(crate) author: String,
+    /// What the author may change, unless that is everything.
+    pub(crate) scope: Option<Scope>,
 }
 
 /// The changes of routes, services and modules in one namespace.
@@ -93,6 +95,7 @@ impl Attempt<'_> {
             dry_run: true,
             prune: files.prune,
             strict: true,
+            scope: files.scope.clone(),
             ..Options::default()
         };
         let all = ChangeSet::bundle(files.bundle.clone());
@@ -260,6 +263,10 @@ impl Attempt<'_> {
         let files = self.files;
         let named: BTreeSet<_> = files.bundle.iter().map(|(spec, _)| spec.key()).collect();
         let (id, namespace) = (older.id, &older.settings.namespace);
+        let mut scope = files.scope.iter();
+        if scope.any(|scope| older.keys().any(|key| scope.may_name(&key).is_err())) {
+            return Ok(());
+        }
         if older.first_among(&named, files.prune).is_none() {
             if named.iter().any(|key| key.namespace == *namespace) {
                 let detail = format!(
@@ -316,6 +323,7 @@ impl Attempt<'_> {
         Options {
             prune,
             expected_revision: self.is_exclusive.then_some(self.outcome.applied.revision),
+            scope: self.files.scope.clone(),
             ..Options::default()
         }
     }

@@ -50,15 +50,16 @@ impl Control {
         &self,
         change: ChangeSet,
         settings: Settings,
+        options: Options,
     ) -> Result<Applied, Rejection> {
-        self.command(change, RolloutCommand::Start(settings))
+        self.command(change, RolloutCommand::Start(settings), options)
     }
 
     /// `figures` are kept if the action ends the rollout. If it ends a step, they become the baseline.
     pub(crate) fn steer_rollout(
         &self,
         id: u64,
-        mut action: Action,
+        action: Action,
         author: &str,
         figures: &Figures,
     ) -> Result<Applied, Rejection> {
@@ -66,6 +67,18 @@ impl Control {
             author: author.to_owned(),
             ..ChangeSet::default()
         };
+        self.steer_rollout_with(id, action, change, figures, Options::default())
+    }
+
+    /// Like [`Self::steer_rollout`]. `change` has the author, and may have a message for the revision or the abort.
+    pub(crate) fn steer_rollout_with(
+        &self,
+        id: u64,
+        mut action: Action,
+        change: ChangeSet,
+        figures: &Figures,
+        options: Options,
+    ) -> Result<Applied, Rejection> {
         if let Action::Advance { baseline, .. } | Action::Next { baseline, .. } = &mut action
             && let Some(rollout) = self.state().rollouts().get(&id)
         {
@@ -79,11 +92,17 @@ impl Control {
                 action,
                 figures,
             },
+            options,
         )
     }
 
-    fn command(&self, change: ChangeSet, command: RolloutCommand) -> Result<Applied, Rejection> {
-        self.apply_entry(Entry::of(command.into(), change, Options::default()), None)
+    fn command(
+        &self,
+        change: ChangeSet,
+        command: RolloutCommand,
+        options: Options,
+    ) -> Result<Applied, Rejection> {
+        self.apply_entry(Entry::of(command.into(), change, options), None)
     }
 
     /// Whether all nodes can apply the commands that the first release with rollouts did not have.

@@ -51,7 +51,9 @@ pub(super) fn plan(
                 entry.change.ops = specs.map(|spec| Op::Restore(Box::new(spec))).collect();
                 entry.change.ops.extend(rollout.deletes().map(Op::Delete));
                 entry.change.author.clone_from(&rollout.author);
-                entry.change.message.clone_from(&rollout.settings.message);
+                if entry.change.message.is_empty() {
+                    entry.change.message.clone_from(&rollout.settings.message);
+                }
                 rollout.revision = Some(current.revision() + 1);
             }
             if !rollout.is_active() {
@@ -177,10 +179,14 @@ fn steer(current: &State, entry: &Entry, id: u64, action: Action) -> Result<Roll
         Action::Pause => (Status::Paused, next.reason),
         Action::Resume => (Status::Running, None),
         Action::Promote => (Status::Completed, None),
-        Action::Abort => (
-            Status::Aborted,
-            Some(format!("aborted by {}", entry.change.author)),
-        ),
+        Action::Abort => {
+            let (author, message) = (&entry.change.author, &entry.change.message);
+            let colon = if message.is_empty() { "" } else { ": " };
+            (
+                Status::Aborted,
+                Some(format!("aborted by {author}{colon}{message}")),
+            )
+        }
         Action::Outdate { reason } => (Status::RolledBack, Some(reason)),
         Action::Fail { round, reason } if round == rollout.round => {
             match rollout.settings.on_failure {

@@ -16,8 +16,12 @@ pub(super) fn plan(current: &State, entry: Entry, holds: Holds<'_>) -> Result<Pl
     for rollout in current.active_rollouts() {
         let own: BTreeSet<Key> = rollout.keys().collect();
         let namespace = Key::namespace(&rollout.settings.namespace);
-        let overtakes =
-            |c: &&Change| own.contains(&c.key) || (c.op == "delete" && c.key == namespace);
+        // A new owner alone does not concern the rollout.
+        let is_edited =
+            |key: &Key| current.get(key).map(|s| &s.spec) != next.get(key).map(|s| &s.spec);
+        let overtakes = |c: &&Change| {
+            (own.contains(&c.key) && is_edited(&c.key)) || (c.op == "delete" && c.key == namespace)
+        };
         let Some(Change { op, key }) = planned.changes.iter().find(overtakes) else {
             continue;
         };

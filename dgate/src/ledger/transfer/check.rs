@@ -2,7 +2,7 @@
 
 use super::{Line, Section, VERSION};
 use crate::config::Node;
-use crate::ledger::record::{DocumentRecord, millis};
+use crate::ledger::record::DocumentRecord;
 use crate::ledger::{Ledger, LedgerError, Unreadable, layout};
 use crate::resource::{Kind, Spec};
 use serde_json::Value as Json;
@@ -52,11 +52,11 @@ pub(super) fn spec_of(kind: &str, spec: &Json) -> Result<Spec, Unreadable> {
         .map_err(|_| unreadable(format!("a {kind} is not valid in this release")))
 }
 
-/// The key of the expiry record of a document.
-pub(super) fn expiry_of(key: &[u8], record: &[u8]) -> Result<Option<Vec<u8>>, LedgerError> {
+/// The keys under which a document is found by its expiry and by its owner.
+pub(super) fn indexes_of(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, LedgerError> {
     let key = layout::document_key(key).ok_or_else(|| unreadable("invalid key of a document"))?;
-    let at = DocumentRecord::read_head(&key, record)?.head.expires_at;
-    Ok(at.map(|at| layout::expiry(millis(at), &key)))
+    let head = DocumentRecord::read_head(&key, record)?.head;
+    Ok(head.indexes(&key).collect())
 }
 
 impl Ledger {
@@ -74,7 +74,7 @@ impl Ledger {
                 }
                 Line::Resource { kind, spec, .. } => drop(spec_of(&kind, &spec)?),
                 Line::Document { key, record } => {
-                    expiry_of(key.as_bytes(), record.as_bytes())?;
+                    indexes_of(key.as_bytes(), record.as_bytes())?;
                 }
                 _ => {}
             }

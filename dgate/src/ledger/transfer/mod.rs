@@ -11,12 +11,13 @@ use super::pages::{Pages, Records};
 use super::record::place;
 use super::revisions::ChangeRecord;
 use super::{Ledger, LedgerError, Revision, Unreadable, layout, sources, to_bytes};
-use crate::resource::FileDigest;
 use crate::resource::rollout::Rollout;
+use crate::resource::{FileDigest, Owner};
 use crate::store::Batch;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
@@ -44,6 +45,10 @@ enum Line {
         updated_at: OffsetDateTime,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         file: Option<FileDigest>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        owner: Option<Owner>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        updated_by: Option<Arc<str>>,
     },
     /// The key and the value as they are stored.
     Document {
@@ -149,6 +154,8 @@ impl Ledger {
                     created_at: stored.created_at,
                     updated_at: stored.updated_at,
                     file: stored.file.clone(),
+                    owner: stored.owner.clone(),
+                    updated_by: stored.updated_by.clone(),
                 });
         }
         for rollout in state.rollouts().values() {

@@ -4,7 +4,7 @@
 //! each record is kept, overwritten or deleted when its turn comes. A document that is in both states is never missing.
 //! The last batch has the configuration, the counters and the position. Until then, the old configuration is intact.
 
-use super::check::{Reader, expiry_of, spec_of, unreadable};
+use super::check::{Reader, indexes_of, spec_of, unreadable};
 use super::{Line, Section, convert_sensitive};
 use crate::ledger::pages::{PAGE, Pages, Record};
 use crate::ledger::record::Meta;
@@ -75,6 +75,7 @@ impl Ledger {
         batch.put(layout::POSITION, position);
         self.store.write(batch)?;
         self.store.sync()?;
+        self.find_authors(&mut state);
         inner.meta = meta;
         inner.validators.clear();
         let state = Arc::new(state);
@@ -98,11 +99,15 @@ impl Ledger {
                 created_at,
                 updated_at,
                 file,
+                owner,
+                updated_by,
             } => {
                 let spec = spec_of(&kind, &spec)?;
                 let key = spec.key();
                 state.insert(spec, revision, created_at, updated_at);
                 state.set_file(&key, file);
+                state.set_owner(&key, owner);
+                state.set_author(&key, updated_by);
                 if let Some(stored) = state.get(&key) {
                     let mut record = self.codec.record(stored);
                     // The source has its own line, which counts this record.
@@ -178,13 +183,13 @@ impl<'a> Merge<'a> {
         };
         match old {
             Some((_, old)) if old == value => return Ok(()),
-            Some(old) => self.delete_expiry(section, &old)?,
+            Some(old) => self.delete_indexes(section, &old)?,
             None => {}
         }
-        if section == Section::Documents
-            && let Some(expiry) = expiry_of(&key, &value)?
-        {
-            self.batch.put(expiry, "");
+        if section == Section::Documents {
+            for at in indexes_of(&key, &value)? {
+                self.batch.put(at, "");
+            }
         }
         self.batch.put(key, value);
         self.write_if_full()
@@ -200,7 +205,7 @@ impl<'a> Merge<'a> {
                     self.last.delete(key);
                 }
                 Some(old) => {
-                    self.delete_expiry(section, &old)?;
+                    self.delete_indexes(section, &old)?;
                     self.deleted += old.1.len();
                     self.batch.delete(old.0);
                     self.write_if_full()?;
@@ -212,11 +217,11 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    fn delete_expiry(&mut self, section: Section, old: &Record) -> Result<(), LedgerError> {
-        if section == Section::Documents
-            && let Some(expiry) = expiry_of(&old.0, &old.1)?
-        {
-            self.batch.delete(expiry);
+    fn delete_indexes(&mut self, section: Section, old: &Record) -> Result<(), LedgerError> {
+        if section == Section::Documents {
+            for at in indexes_of(&old.0, &old.1)? {
+                self.batch.delete(at);
+            }
         }
         Ok(())
     }

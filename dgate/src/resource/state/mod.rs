@@ -1,6 +1,9 @@
 //! The configuration resources of one revision. Only `control` changes it.
 
+mod owner;
 mod rollouts;
+
+pub(crate) use owner::{Holder, Owner};
 
 use super::rollout::Rollout;
 use super::{Key, Kind, Spec, rfc3339};
@@ -57,6 +60,10 @@ pub struct Stored {
     pub updated_at: OffsetDateTime,
     /// The digests from the configuration file, if it declares the resource.
     pub(crate) file: Option<FileDigest>,
+    /// The pipeline that owns the resource. The configuration file then leaves it alone.
+    pub(crate) owner: Option<Owner>,
+    /// The author of the revision that wrote it last.
+    pub(crate) updated_by: Option<Arc<str>>,
     /// The canonical JSON for the state hash.
     canonical: Box<str>,
 }
@@ -86,6 +93,8 @@ impl Stored {
             created_at: never,
             updated_at: never,
             file: None,
+            owner: None,
+            updated_by: None,
             canonical: Box::default(),
         }
     }
@@ -96,6 +105,12 @@ impl Stored {
         json["revision"] = self.revision.into();
         json["created_at"] = rfc3339(self.created_at).into();
         json["updated_at"] = rfc3339(self.updated_at).into();
+        if let Some(author) = self.updated_by.as_deref() {
+            json["updated_by"] = author.into();
+        }
+        if let Some(owner) = self.owner() {
+            json["owner"] = owner.into();
+        }
         json
     }
 }
@@ -152,7 +167,7 @@ impl State {
         HEXLOWER.encode(&hash.finalize())
     }
 
-    /// Writes a resource. Returns `false` if it is unchanged.
+    /// Writes a resource, which keeps its owner. Returns `false` if it is unchanged.
     pub(crate) fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
         let known = self.resources.get(&key).filter(|s| s.revision > 0);
@@ -161,8 +176,10 @@ impl State {
         }
         let created_at = known.map_or(now, |known| known.created_at);
         let file = known.and_then(|known| known.file.clone());
+        let owner = known.and_then(|known| known.owner.clone());
         self.insert(spec, self.revision + 1, created_at, now);
         self.set_file(&key, file);
+        self.set_owner(&key, owner);
         true
     }
 
@@ -181,6 +198,8 @@ impl State {
             created_at,
             updated_at,
             file: None,
+            owner: None,
+            updated_by: None,
         };
         self.resources.insert(stored.spec.key(), Arc::new(stored));
     }

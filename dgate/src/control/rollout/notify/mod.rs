@@ -133,7 +133,7 @@ impl Notifier {
                 author: "dgate".to_owned(),
                 ..ChangeSet::default()
             };
-            match control.command(change, RolloutCommand::Settle(receipt)) {
+            match control.command(change, RolloutCommand::Settle(receipt), crate::control::Options::default()) {
                 // These errors mean that the event has been removed in the meantime.
                 Ok(_) | Err(Rejection::Precondition(_) | Rejection::NoRollout(_)) => false,
                 Err(error) => {

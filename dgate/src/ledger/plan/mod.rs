@@ -1,13 +1,19 @@
 //! Computes the result of a changeset, and checks its operations against the state and each other.
 
-use super::change::{Change, NAMED, Op, Options};
-use super::referrers::{references, referrers};
-use super::rejection::names;
+mod conditions;
+mod owners;
+mod undeclared;
+
+pub(crate) use owners::is_reference;
+
+use super::change::{Change, Op, Options};
+use super::referrers::referrers;
 use super::{Entry, LedgerError, Rejection};
 use crate::config::{Diagnostic, Span};
-use crate::resource::{Document, FileDigest, Key, Kind, Spec, State, Stored};
+use crate::resource::{Document, Holder, Key, Kind, Spec, State};
 use crate::snapshot::Warning;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use time::OffsetDateTime;
 
 /// The result of a changeset before it is committed.
@@ -20,7 +26,7 @@ pub(crate) struct Planned {
     pub(crate) located: BTreeMap<Key, String>,
     /// The changes of the configuration.
     pub(super) changes: Vec<Change>,
-    /// Resources whose digest from the configuration file changes.
+    /// Resources of which only the digests of their declaration change.
     pub(super) redeclared: Vec<Key>,
     /// Operations on documents. The commit checks them.
     pub(super) documents: Vec<DocumentOp>,
@@ -87,6 +93,7 @@ pub(super) fn plan(
 ) -> Result<Planned, Rejection> {
     let (ops, now) = (std::mem::take(&mut entry.change.ops), entry.at);
     let options = &entry.options;
+    conditions::check_names(&entry, &ops)?;
     if let Some(expected) = options.expected_revision
         && expected != current.revision()
     {
@@ -108,6 +115,7 @@ pub(super) fn plan(
         emptied: Vec::new(),
         kept: Vec::new(),
         wrong: Vec::new(),
+        owned: Vec::new(),
     };
     let mut pruned = BTreeSet::new();
     for op in ops {
@@ -117,16 +125,19 @@ pub(super) fn plan(
                     pruned.insert(document.namespace.clone());
                     plan.document(document, pointer, false);
                 }
-                mut spec => {
+                spec => {
                     let key = spec.key();
-                    if let Some(known) = plan.next.get(&key) {
-                        spec.keep_sensitive(&known.spec);
+                    if entry.command.file().is_some() && current.is_in_pipeline(&key) {
+                        continue;
                     }
                     pruned.insert(key.namespace);
-                    plan.put(spec, pointer)?;
+                    plan.declared(spec, pointer)?;
                 }
             },
-            Op::Restore(spec) => plan.put(*spec, String::new())?,
+            Op::Restore(spec) => {
+                let holder = options.findings.holders.get(&spec.key().to_string());
+                plan.put(*spec, String::new(), holder.cloned())?;
+            }
             Op::Write(document) => plan.document(document, String::new(), true),
             Op::Delete(key) if key.kind == Kind::Document => {
                 plan.documents.push(DocumentOp::Delete(key));
@@ -137,6 +148,8 @@ pub(super) fn plan(
                 }
             }
             Op::Delete(key) => {
+                // Those who may not delete it need no other reason.
+                plan.allow(&key, None)?;
                 precondition(current, &key, options)?;
                 if current.get(&key).is_none() {
                     return Err(Rejection::NotFound(key));
@@ -149,16 +162,15 @@ pub(super) fn plan(
         plan.prune(&pruned)?;
     }
     if let Some(declaration) = entry.command.file() {
-        plan.drop_undeclared(&declaration.dropped)?;
-        for (key, digest) in declaration.declares.iter() {
-            plan.declare(key, Some(digest.clone()));
-        }
+        plan.follow_file(declaration)?;
     }
+    plan.follow_owner()?;
+    plan.check_changes()?;
     if !plan.wrong.is_empty() {
         return Err(Rejection::Invalid(plan.wrong));
     }
     if !plan.changes.is_empty() {
-        plan.next.seal(now);
+        plan.seal(entry.change.signature());
     }
     let differs = !plan.changes.is_empty() || !plan.redeclared.is_empty();
     Ok(Planned {
@@ -190,6 +202,8 @@ struct Plan<'a> {
     kept: Vec<Warning>,
     /// Sensitive fields that are neither given nor stored, and data with too many levels.
     wrong: Vec<Diagnostic>,
+    /// The resources of other owners, each with the name of its owner.
+    owned: Vec<(Key, String)>,
 }
 
 impl Plan<'_> {
@@ -201,7 +215,27 @@ impl Plan<'_> {
         });
     }
 
-    fn put(&mut self, spec: Spec, pointer: String) -> Result<(), Rejection> {
+    /// Writes a resource as a request or a file declares it.
+    fn declared(&mut self, mut spec: Spec, pointer: String) -> Result<(), Rejection> {
+        let key = spec.key();
+        if self.only_refers(&spec, &pointer) {
+            self.located.insert(key, pointer);
+            return Ok(());
+        }
+        let holder = self.claim(&key, &mut spec);
+        if let Some(known) = self.next.get(&key) {
+            spec.keep_sensitive(&known.spec);
+        }
+        self.put(spec, pointer, holder)
+    }
+
+    /// Writes a resource. Without a `holder`, it keeps the one that it has.
+    fn put(
+        &mut self,
+        spec: Spec,
+        pointer: String,
+        holder: Option<Holder>,
+    ) -> Result<(), Rejection> {
         let key = spec.key();
         let lacks = spec
             .lacks_sensitive()
@@ -213,13 +247,24 @@ impl Plan<'_> {
         precondition(self.current, &key, self.options)?;
         self.located.insert(key.clone(), pointer);
         let known = self.current.get(&key).is_some_and(|s| s.revision > 0);
-        if self.next.put(spec, self.now) {
+        let is_edited = self.next.put(spec, self.now);
+        let is_handed_over = holder.is_some_and(|holder| self.hand_over(&key, holder));
+        if is_edited || is_handed_over {
             self.changes.push(Change {
                 op: if known { "update" } else { "create" },
                 key,
             });
         }
         Ok(())
+    }
+
+    /// Turns the new state into the next revision, and notes its author in what it writes.
+    fn seal(&mut self, author: Option<Arc<str>>) {
+        self.next.seal(self.now);
+        let initial = (self.current.revision() == 0).then(|| Key::namespace("default"));
+        for key in self.changes.iter().map(|c| &c.key).chain(&initial) {
+            self.next.set_author(key, author.clone());
+        }
     }
 
     /// Deletes a resource that no other one refers to, or a namespace with all its contents.
@@ -250,150 +295,6 @@ impl Plan<'_> {
     fn gone(&mut self, key: Key) {
         self.next.delete(&key);
         self.changes.push(Change { op: "delete", key });
-    }
-
-    /// Deletes the resources that the changeset does not name, in the namespaces that it touches and in
-    /// `prune_namespaces`. Secrets and documents are kept, and so are the namespaces and collections that contain them,
-    /// with a warning.
-    fn prune(&mut self, touched: &BTreeSet<String>) -> Result<(), Rejection> {
-        let (options, located) = (self.options, &self.located);
-        // A namespace that the changeset only touches is kept. Those in `prune_namespaces` are deleted.
-        let goes = |key: &Key| match key.kind {
-            Kind::Namespace => options.prune_namespaces.contains(&key.name),
-            Kind::Secret => false,
-            _ => {
-                touched.contains(&key.namespace)
-                    || options.prune_namespaces.contains(&key.namespace)
-            }
-        };
-        let extra = self
-            .current
-            .all()
-            .map(|(key, _)| key)
-            .filter(|key| goes(key) && !located.contains_key(*key));
-        let (namespaces, within): (Vec<_>, Vec<_>) =
-            extra.cloned().partition(|key| key.kind == Kind::Namespace);
-        for key in within {
-            match self.holds_documents(&key)? {
-                true => self.keep_pruned(key, "documents"),
-                false => self.delete_undeclared(key),
-            }
-        }
-        for key in namespaces {
-            match referrers(&self.next, &key).as_slice() {
-                [] => self.delete_undeclared(key),
-                _ if key.name == "default" => self.empty_default(key),
-                held => self.keep_pruned(key, &names(&held[..held.len().min(NAMED)])),
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the resources that the configuration file no longer declares. Secrets and resources that others need are
-    /// kept, and from then on the Admin API manages them.
-    fn drop_undeclared(&mut self, dropped: &[Key]) -> Result<(), Rejection> {
-        let there = |key: &&Key| self.next.get(key).is_some();
-        let dropped: BTreeSet<Key> = dropped.iter().filter(there).cloned().collect();
-        // The referrers of each resource. A resource is kept only if a remaining one needs it, directly or indirectly.
-        let mut by: BTreeMap<Key, Vec<Key>> = BTreeMap::new();
-        for (key, stored) in self.next.all().filter(|_| !dropped.is_empty()) {
-            for needed in references(&stored.spec)
-                .into_iter()
-                .filter(|key| dropped.contains(key))
-            {
-                by.entry(needed).or_default().push(key.clone());
-            }
-        }
-        let mut kept = BTreeSet::new();
-        let mut new = Vec::new();
-        for key in &dropped {
-            let needed = by
-                .get(key)
-                .is_some_and(|by| by.iter().any(|by| !dropped.contains(by)));
-            if needed || key.kind == Kind::Secret || self.holds_documents(key)? {
-                new.push(key.clone());
-            }
-        }
-        while let Some(key) = new.pop() {
-            if let Some(stored) = self.next.get(&key) {
-                let needs = references(&stored.spec).into_iter();
-                new.extend(needs.filter(|key| dropped.contains(key) && !kept.contains(key)));
-            }
-            kept.insert(key);
-        }
-        // Documents are not deleted with the file, but a namespace or collection is checked for them when it goes.
-        for key in dropped.iter().rev().filter(|key| !kept.contains(*key)) {
-            self.delete_undeclared(key.clone());
-        }
-        for key in kept {
-            let by = by.remove(&key).unwrap_or_default();
-            let by: Vec<_> = by
-                .into_iter()
-                .filter(|by| self.next.get(by).is_some())
-                .collect();
-            let named = names(&by[..by.len().min(NAMED)]);
-            let reason = match key.kind {
-                // Secrets are always kept, so there is no warning.
-                Kind::Secret => None,
-                Kind::Namespace if key.name == "default" => {
-                    self.empty_default(key.clone());
-                    None
-                }
-                Kind::Collection => Some("it holds documents".to_owned()),
-                Kind::Namespace => Some(format!("it holds {named}")),
-                _ => Some(format!("{named} needs it")),
-            };
-            self.declare(&key, None);
-            if let Some(reason) = reason {
-                let detail = format!(
-                    "no longer declared in the configuration file, but kept because {reason}: change or delete it \
-                     through the Admin API"
-                );
-                self.kept.push(Warning { key, detail });
-            }
-        }
-        Ok(())
-    }
-
-    /// Stores the digest of a resource from the configuration file.
-    fn declare(&mut self, key: &Key, digest: Option<FileDigest>) {
-        if self.next.set_file(key, digest) {
-            self.redeclared.push(key.clone());
-        }
-    }
-
-    fn delete_undeclared(&mut self, key: Key) {
-        self.empty(&key, false);
-        self.gone(key);
-    }
-
-    /// Resets the namespace `default` instead of deleting it, because it always exists. Its contents are kept.
-    fn empty_default(&mut self, key: Key) {
-        if self.next.put(Stored::placeholder("default").spec, self.now) {
-            self.changes.push(Change { op: "update", key });
-        }
-    }
-
-    /// Whether a collection contains documents, now or after the changeset.
-    fn holds_documents(&self, key: &Key) -> Result<bool, Rejection> {
-        Ok(key.kind == Kind::Collection && (self.puts_into(key) || (self.holds)(key)?))
-    }
-
-    /// Whether the changeset writes a document to a collection.
-    fn puts_into(&self, collection: &Key) -> bool {
-        self.documents.iter().any(|op| match op {
-            DocumentOp::Put { document, .. } => {
-                (&document.namespace, &document.collection)
-                    == (&collection.namespace, &collection.name)
-            }
-            DocumentOp::Delete(_) => false,
-        })
-    }
-
-    fn keep_pruned(&mut self, key: Key, holds: &str) {
-        let detail =
-            format!("not pruned because it contains {holds}: delete these first, or declare it");
-        self.kept.push(Warning { key, detail });
     }
 }
 

@@ -1,14 +1,17 @@
 //! The operations of a changeset on documents: their checks, and their part of the batch.
 
+mod owners;
+
 use super::change::NAMED;
 use super::documents::{MAX_DATA, StoredDocument};
 use super::plan::{DocumentOp, Emptied, precondition_on};
 use super::plugin_records::PLUGIN_RECORDS;
-use super::record::{DocumentHead, DocumentRecord, millis};
+use super::record::{DocumentHead, DocumentRecord, Versions};
 use super::removal::Portion;
 use super::{Change, Command, Entry, Ledger, Rejection, layout};
 use crate::config::{Diagnostic, Span, join, shortened};
 use crate::resource::{Document, Increment, Key, Kind, Spec, State, Stored};
+use crate::snapshot::Warning;
 use crate::store::Batch;
 use dgate_core::json_schema::can_explain;
 use jsonschema::Validator;
@@ -16,9 +19,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
-
-/// A document before and after a changeset.
-type Versions = (Option<DocumentRecord>, Option<DocumentRecord>);
 
 /// What a changeset does to documents.
 #[derive(Default)]
@@ -28,6 +28,10 @@ pub(super) struct Written {
     pub(super) marked: Vec<Vec<u8>>,
     /// The value of the counter after an increment.
     pub(super) counter: Option<i64>,
+    /// The warnings for documents that their owner no longer declares.
+    pub(super) kept: Vec<Warning>,
+    /// Keys in the index of the owner whose documents are gone.
+    unindexed: Vec<Vec<u8>>,
 }
 
 /// Applies the operations of a changeset to documents.
@@ -40,6 +44,9 @@ pub(super) struct Writes<'a> {
     index: u64,
     written: Written,
     errors: Vec<Diagnostic>,
+    author: Option<Arc<str>>,
+    /// The documents of other owners, each with the name of its owner.
+    owned: Vec<(Key, String)>,
 }
 
 impl<'a> Writes<'a> {
@@ -58,6 +65,8 @@ impl<'a> Writes<'a> {
             index,
             written: Written::default(),
             errors: Vec::new(),
+            author: entry.change.signature(),
+            owned: Vec::new(),
         }
     }
 
@@ -66,6 +75,7 @@ impl<'a> Writes<'a> {
         ops: Vec<DocumentOp>,
         emptied: &[Emptied],
     ) -> Result<Written, Rejection> {
+        self.release_undeclared(&ops)?;
         for op in ops {
             match op {
                 DocumentOp::Put {
@@ -79,6 +89,9 @@ impl<'a> Writes<'a> {
         if let Command::Increment(counter) = &self.entry.command {
             let (key, increment) = &**counter;
             self.increment(key, increment)?;
+        }
+        if !self.owned.is_empty() {
+            return Err(Rejection::owned(&self.owned));
         }
         if !self.errors.is_empty() {
             return Err(Rejection::Invalid(self.errors));
@@ -99,6 +112,7 @@ impl<'a> Writes<'a> {
         let Some((stored, lives)) = self.ledger.document_record(key, self.entry.at)? else {
             return Ok((None, None));
         };
+        let stored = Box::new(stored);
         let lives = lives.then(|| stored.clone());
         Ok((Some(stored), lives))
     }
@@ -118,6 +132,11 @@ impl<'a> Writes<'a> {
             return Ok(());
         }
         let (stored, lives) = self.writable(&key)?;
+        let head = lives.as_ref().map(|known| &known.head);
+        if self.entry.command.file().is_some() && head.is_some_and(|head| head.owner.is_some()) {
+            return Ok(());
+        }
+        let claim = self.claim(&key, &document, head);
         let data = document.data.to_string();
         #[cfg(feature = "seal")]
         let data = super::sealed_records::seal(self.state, &key, data);
@@ -126,14 +145,20 @@ impl<'a> Writes<'a> {
             known.data == data && (expires.is_none() || expires == known.head.expires_at)
         });
         // Unchanged documents are not validated: the schema may have changed after they were written.
-        if same && !always {
+        if !always && (same || claim.as_ref().is_some_and(|claim| claim.is_unchanged)) {
+            if let Some(claim) = claim {
+                self.hand_over(key, (stored, lives), Some(claim.owner));
+            }
             return Ok(());
         }
         let Some(ttl) = self.check(&document, &data, pointer) else {
             return Ok(());
         };
         let expires_at = document.expires_at.or_else(|| self.after(ttl?));
-        self.store(key, (stored, lives), data, expires_at);
+        let head = self.store(key, (stored, lives), data, expires_at);
+        if let Some(claim) = claim {
+            (head.owner, head.file) = (Some(claim.owner), None);
+        }
         Ok(())
     }
 
@@ -162,14 +187,14 @@ impl<'a> Writes<'a> {
         self.entry.at.checked_add(ttl.try_into().ok()?)
     }
 
-    /// Notes the next version of a document.
+    /// Notes the next version of a document, which keeps its owner. Returns its metadata.
     fn store(
         &mut self,
         key: Key,
         (stored, lives): Versions,
         data: String,
         expires_at: Option<OffsetDateTime>,
-    ) {
+    ) -> &mut DocumentHead {
         let declared = self.entry.command.file().and_then(|d| d.declares.get(&key));
         let file = declared
             .or_else(|| lives.as_ref()?.head.file.as_ref())
@@ -177,13 +202,16 @@ impl<'a> Writes<'a> {
         let head = DocumentHead {
             version: lives.as_ref().map_or(0, |known| known.head.version) + 1,
             revision: self.index,
+            owner: lives.as_ref().and_then(|known| known.head.owner.clone()),
+            updated_by: self.author.clone(),
             created_at: lives.map_or(self.entry.at, |known| known.head.created_at),
             updated_at: self.entry.at,
             expires_at,
             file,
         };
-        let record = DocumentRecord { head, data };
-        self.written.documents.insert(key, (stored, Some(record)));
+        let (before, after) = self.written.documents.entry(key).or_default();
+        *before = stored;
+        &mut after.insert(Box::new(DocumentRecord { head, data })).head
     }
 
     /// Validates a document. Returns the `ttl` of its collection, or records the errors.
@@ -293,7 +321,12 @@ impl<'a> Writes<'a> {
                     more = true;
                 } else {
                     portion.add(bytes);
-                    deleted.push((key, (Some(record), None)));
+                    // A dry run shows the data.
+                    let record = match self.entry.options.dry_run {
+                        true => DocumentRecord::read(&key, bytes)?,
+                        false => record,
+                    };
+                    deleted.push((key, (Some(Box::new(record)), None)));
                 }
                 Ok(match emptied.cascade {
                     true => !more,
@@ -317,6 +350,22 @@ impl Written {
         self.documents.contains_key(key)
     }
 
+    /// The documents for a dry run, without the data of encrypted records.
+    pub(super) fn into_shown(self) -> BTreeMap<Key, Versions> {
+        #[cfg_attr(
+            not(feature = "seal"),
+            allow(unused_mut, reason = "nothing is encrypted")
+        )]
+        let mut documents = self.documents;
+        #[cfg(feature = "seal")]
+        for (key, (before, after)) in &mut documents {
+            if super::sealed_records::is_sealed(key) {
+                (before.iter_mut().chain(after)).for_each(|record| record.data.clear());
+            }
+        }
+        documents
+    }
+
     /// The changes in key order.
     pub(super) fn changes(&self) -> impl Iterator<Item = Change> {
         self.documents.iter().filter_map(|(key, (before, after))| {
@@ -336,23 +385,22 @@ impl Written {
     /// The last written document.
     pub(super) fn document(&self) -> Option<StoredDocument> {
         let (key, (_, after)) = self.documents.last_key_value()?;
-        Some(StoredDocument::of(key.clone(), after.clone()?))
+        Some(StoredDocument::of(key.clone(), *after.clone()?))
     }
 
     pub(super) fn write(&self, batch: &mut Batch) {
+        for at in &self.unindexed {
+            batch.delete(at.as_slice());
+        }
         for (key, (before, after)) in &self.documents {
-            let expires = |record: &Option<DocumentRecord>| {
-                let at = record.as_ref()?.head.expires_at?;
-                Some(layout::expiry(millis(at), key))
-            };
-            if let Some(at) = expires(before) {
+            for at in before.iter().flat_map(|record| record.head.indexes(key)) {
                 batch.delete(at);
             }
             match after {
                 Some(record) => batch.put(layout::document(key), record.write()),
                 None => batch.delete(layout::document(key)),
             };
-            if let Some(at) = expires(after) {
+            for at in after.iter().flat_map(|record| record.head.indexes(key)) {
                 batch.put(at, "");
             }
         }

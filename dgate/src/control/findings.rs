@@ -1,0 +1,106 @@
+//! Finds out what owners and `unchanged_since` need beside the state. The results become part of the entry, so all nodes
+//! of a cluster decide alike, however many revisions each one keeps.
+
+use super::{Control, Op, Options, Rejection};
+use crate::ledger::{Entry, Holder};
+use crate::resource::{Key, Kind, State};
+
+impl Control {
+    /// Notes the digests of the `credentials` and `data` in the files of an owner. Passwords must not be hashed yet,
+    /// because a hash has a random salt.
+    pub(super) fn find_declarations(&self, entry: &mut Entry) {
+        if entry.options.owner.is_none() {
+            return;
+        }
+        let state = self.committed();
+        let specs = entry.change.ops.iter().filter_map(super::item::of_put);
+        let digests = specs.filter_map(|spec| {
+            let digest = state.declared_credentials(spec)?;
+            Some((spec.key().to_string(), digest))
+        });
+        entry.options.findings.declared = digests.collect();
+    }
+
+    /// Notes the resources that an entry creates, if they have been missing since the revision in `unchanged_since`. The
+    /// plan checks the other resources.
+    pub(super) fn find_missing(&self, entry: &mut Entry) -> Result<(), Rejection> {
+        let Some(since) = entry.options.unchanged_since else {
+            return Ok(());
+        };
+        if let Some(log) = self.ledger.log() {
+            log.catch_up()?;
+        }
+        let (state, scope) = (self.committed(), entry.options.scope.as_ref());
+        let current = state.revision();
+        if since > current {
+            return Err(Rejection::Revision {
+                current,
+                expected: since,
+            });
+        }
+        let written = entry
+            .change
+            .ops
+            .iter()
+            .filter(|op| !matches!(op, Op::Delete(_)));
+        let missing: Vec<Key> = (written.map(Op::key))
+            .filter(|key| key.kind != Kind::Document && state.get(key).is_none())
+            .filter(|key| scope.is_none_or(|scope| scope.may_name(key).is_ok()))
+            .collect();
+        if let (Some(first), true) = (missing.first(), since < current) {
+            let changed = self.ledger.last_changes(since)?;
+            if let Some((key, &revision)) =
+                missing.iter().find_map(|key| changed.get_key_value(key))
+            {
+                let key = key.clone();
+                return Err(Rejection::Changed {
+                    key,
+                    revision,
+                    since,
+                });
+            }
+            if !self.ledger.has_history_after(since) {
+                let key = first.clone();
+                return Err(Rejection::Forgotten { key, since });
+            }
+        }
+        entry.options.findings.missing = missing.iter().map(Key::to_string).collect();
+        Ok(())
+    }
+
+    /// Lets the [`Op::Restore`] of a resource give it back to an earlier holder. Returns whether that is another owner
+    /// than today.
+    pub(super) fn restore_owner(
+        &self,
+        options: &mut Options,
+        current: &State,
+        key: &Key,
+        then: Holder,
+    ) -> bool {
+        let stored = current.get(key);
+        let now = stored.map(|stored| stored.holder()).unwrap_or_default();
+        let mut then = match then {
+            // The file would never delete it again.
+            Holder::File(_) if !self.ledger.file().contains_key(key) => Holder::Nobody,
+            then => then,
+        };
+        if let (Holder::Pipeline(owner), Kind::Secret) = (&mut then, key.kind) {
+            // A secret keeps its data, and so the digest of that data.
+            owner.declared = now.declared(key.kind).map(Box::from);
+        }
+        let restores = match (&then, &now) {
+            (Holder::Pipeline(_), _) | (_, Holder::Pipeline(_)) => then != now,
+            // A rollback must work while a cluster is upgraded.
+            (Holder::File(_), _) if stored.is_none() => {
+                self.ledger.log().is_none_or(|log| log.all_know('w'))
+            }
+            // The file gets and loses resources without a revision, so the history does not tell.
+            _ => false,
+        };
+        let is_other = restores && then.name() != now.name();
+        if restores {
+            options.findings.holders.insert(key.to_string(), then);
+        }
+        is_other
+    }
+}

@@ -1,0 +1,61 @@
+//! The conditions for all changes of a plan, also the implicit ones: the scope of the author, and `unchanged_since`.
+
+use super::Plan;
+use crate::ledger::{Command, Entry, Op, Rejection};
+use crate::resource::{Key, Spec};
+
+/// Checks that the author may name everything in an entry. This comes first, so that no other error tells about
+/// resources of others.
+pub(super) fn check_names(entry: &Entry, ops: &[Op]) -> Result<(), Rejection> {
+    let Some(scope) = &entry.options.scope else {
+        return Ok(());
+    };
+    let counter = match &entry.command {
+        Command::Increment(counter) => Some(counter.0.clone()),
+        _ => None,
+    };
+    let pruned = entry.options.prune_namespaces.iter();
+    let mut keys = (ops.iter().map(Op::key))
+        .chain(counter)
+        .chain(pruned.map(|name| Key::namespace(name)));
+    keys.try_for_each(|key| scope.may_name(&key).map_err(Rejection::Forbidden))
+}
+
+impl Plan<'_> {
+    /// Checks that the author may write this version of a resource, or delete it.
+    pub(super) fn allow(&self, key: &Key, after: Option<&Spec>) -> Result<(), Rejection> {
+        let Some(scope) = &self.options.scope else {
+            return Ok(());
+        };
+        let before = self.current.get(key).map(|stored| &stored.spec);
+        (scope.may_change(key, before, after)).map_err(Rejection::Forbidden)
+    }
+
+    /// Checks each planned change.
+    pub(super) fn check_changes(&self) -> Result<(), Rejection> {
+        let keys = || self.changes.iter().map(|change| &change.key);
+        for key in keys() {
+            self.allow(key, self.next.get(key).map(|stored| &stored.spec))?;
+        }
+        let Some(since) = self.options.unchanged_since else {
+            return Ok(());
+        };
+        for key in keys() {
+            let revision = match self.current.get(key) {
+                Some(stored) => stored.revision,
+                None if self.options.findings.missing.contains(&key.to_string()) => continue,
+                // It was deleted while this entry was on its way.
+                None => self.current.revision(),
+            };
+            if revision > since {
+                let key = key.clone();
+                return Err(Rejection::Changed {
+                    key,
+                    revision,
+                    since,
+                });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! The rules for owners: a pipeline gets what its files declare, and loses what they no longer do.
+
+use super::Plan;
+use crate::ledger::Rejection;
+use crate::ledger::change::Change;
+use crate::ledger::rejection::names;
+use crate::resource::{Holder, Key, Kind, Owner, Spec};
+use crate::snapshot::Warning;
+use std::collections::BTreeSet;
+
+/// Whether a resource is a namespace with nothing but its name.
+pub(crate) fn is_reference(spec: &Spec) -> bool {
+    matches!(spec, Spec::Namespace(_))
+        && spec.to_json().as_object().is_some_and(|all| all.len() == 1)
+}
+
+impl Plan<'_> {
+    /// Whether an item of a bundle only names a namespace that is not the sender's to write.
+    pub(super) fn only_refers(&self, spec: &Spec, pointer: &str) -> bool {
+        let Spec::Namespace(namespace) = spec else {
+            return false;
+        };
+        // The body of a `PUT` has no pointer.
+        let Some(stored) = self
+            .current
+            .get(&spec.key())
+            .filter(|_| !pointer.is_empty())
+        else {
+            return false;
+        };
+        let is_bare = is_reference(spec);
+        if !self.writes_namespace(&namespace.name) {
+            return is_bare || stored.spec == *spec;
+        }
+        let owners = self.options.owner.as_deref().zip(stored.owner());
+        is_bare && owners.is_some_and(|(sender, owner)| sender != owner)
+    }
+
+    fn writes_namespace(&self, name: &str) -> bool {
+        let scope = self.options.scope.as_ref();
+        scope.is_none_or(|scope| scope.writes_namespace(name))
+    }
+
+    /// The new holder of a declared resource, if the changeset has an owner. Removes the `credentials` or `data` that
+    /// files had before, so that a rotated value stays.
+    pub(super) fn claim(&mut self, key: &Key, spec: &mut Spec) -> Option<Holder> {
+        let options = self.options;
+        let name = options.owner.as_deref()?;
+        let holder = self.current.get(key).map(|stored| stored.holder());
+        let holder = holder.unwrap_or_default();
+        if let Some(other) = holder
+            .name()
+            .filter(|other| *other != name && !options.take)
+        {
+            self.owned.push((key.clone(), other.to_owned()));
+        }
+        let last = holder.declared(key.kind);
+        let declared = options
+            .findings
+            .declared
+            .get(&key.to_string())
+            .map(|digest| &**digest);
+        if declared.is_some() && declared == last {
+            spec.leave_out_credentials();
+        }
+        Some(Holder::Pipeline(Owner {
+            name: name.into(),
+            declared: declared.or(last).map(Box::from),
+        }))
+    }
+
+    /// Gives a resource to a holder. Returns whether its owner has changed.
+    pub(super) fn hand_over(&mut self, key: &Key, holder: Holder) -> bool {
+        if self
+            .next
+            .get(key)
+            .is_none_or(|stored| stored.holder() == holder)
+        {
+            return false;
+        }
+        self.redeclared.push(key.clone());
+        self.next.hand_over(key, holder, self.now)
+    }
+
+    /// Deletes the resources of the changeset's owner that its files no longer declare. Those that stay belong to nobody.
+    pub(super) fn follow_owner(&mut self) -> Result<(), Rejection> {
+        if !self.owned.is_empty() {
+            return Err(Rejection::owned(&self.owned));
+        }
+        let Some(name) = self.options.pruning_owner() else {
+            return Ok(());
+        };
+        let own = self.current.all().filter(|(_, s)| s.owner() == Some(name));
+        let (declared, mut dropped): (Vec<_>, Vec<_>) =
+            (own.map(|(key, _)| key.clone())).partition(|key| self.located.contains_key(key));
+        let fixed: Vec<_> = dropped
+            .extract_if(.., |key| {
+                key.kind == Kind::Namespace && !self.writes_namespace(&key.name)
+            })
+            .collect();
+        if let Some(scope) = &self.options.scope {
+            let mut named = dropped.iter().map(|key| scope.may_name(key));
+            named.try_for_each(|allowed| allowed.map_err(Rejection::Forbidden))?;
+        }
+        if declared.is_empty() && !dropped.is_empty() && !self.options.take {
+            return Err(Rejection::Owned(format!(
+                "the files have none of the resources that `{name}` owns ({}): check the folder and the name of the \
+                 owner, or replace these resources with `--take` (`take=true`)",
+                names(&dropped)
+            )));
+        }
+        for key in fixed {
+            let detail = format!(
+                "no longer declared by `{name}`, but kept because only an admin deletes namespaces"
+            );
+            self.kept.push(Warning { key, detail });
+        }
+        for (key, reason) in self.drop_undeclared(&BTreeSet::from_iter(dropped))? {
+            // The namespace `default` may have been reset.
+            let is_listed = reason.is_none() && self.changes.iter().any(|c| c.key == key);
+            if self.hand_over(&key, Holder::Nobody) && !is_listed {
+                let key = key.clone();
+                self.changes.push(Change { op: "update", key });
+            }
+            if let Some(reason) = reason {
+                let detail = format!(
+                    "no longer declared by `{name}`, but kept because {reason}: it now belongs to nobody"
+                );
+                self.kept.push(Warning { key, detail });
+            }
+        }
+        Ok(())
+    }
+}

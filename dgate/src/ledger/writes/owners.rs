@@ -1,0 +1,129 @@
+//! The owners of documents. A document keeps its stored data until the files of its owner have new data, and is never
+//! deleted because it has left them.
+
+use super::{Versions, Writes};
+use crate::ledger::change::NAMED;
+use crate::ledger::plan::DocumentOp;
+use crate::ledger::record::DocumentHead;
+use crate::ledger::{PAGE_BYTES, Rejection, layout};
+use crate::resource::{Document, Key, Kind, Owner};
+use crate::snapshot::Warning;
+use serde_json::{Value as Json, json};
+use std::collections::HashSet;
+
+/// What a document takes in a batch beside its data, in bytes.
+const OVERHEAD: usize = 512;
+
+/// A document in the files of an owner.
+pub(super) struct Claim {
+    pub(super) owner: Owner,
+    /// Whether files had the same document before.
+    pub(super) is_unchanged: bool,
+}
+
+impl Writes<'_> {
+    /// Compares a document with its last declaration, if the changeset has an owner. `known` is the stored one.
+    pub(super) fn claim(
+        &mut self,
+        key: &Key,
+        document: &Document,
+        known: Option<&DocumentHead>,
+    ) -> Option<Claim> {
+        let options = &self.entry.options;
+        let name = options.owner.as_deref()?;
+        let holder = known.map(DocumentHead::holder).unwrap_or_default();
+        if let Some(other) = holder
+            .name()
+            .filter(|other| *other != name && !options.take)
+        {
+            self.owned.push((key.clone(), other.to_owned()));
+        }
+        let mut json = json!(document);
+        let declared = self.state.declaration(&json);
+        // The configuration file has the digest of the text as it was written, maybe without the namespace.
+        let mut short = || {
+            if let (Json::Object(fields), "default") = (&mut json, &*key.namespace) {
+                fields.remove("namespace");
+            }
+            self.state.declaration(&json)
+        };
+        let last = holder.declared(Kind::Document);
+        Some(Claim {
+            is_unchanged: last.is_some_and(|last| *last == *declared || *last == *short()),
+            owner: Owner {
+                name: name.into(),
+                declared: Some(declared),
+            },
+        })
+    }
+
+    /// Changes only the owner of a stored document.
+    pub(super) fn hand_over(&mut self, key: Key, (stored, lives): Versions, owner: Option<Owner>) {
+        let Some(known) = lives.as_ref().filter(|known| known.head.owner != owner) else {
+            return;
+        };
+        let (data, expires_at) = (known.data.clone(), known.head.expires_at);
+        let head = self.store(key, (stored, lives), data, expires_at);
+        (head.owner, head.file) = (owner, None);
+    }
+
+    /// Takes the owner from its documents that the changeset lacks. One changeset rewrites at most [`PAGE_BYTES`] for
+    /// this, and the next one goes on.
+    pub(super) fn release_undeclared(&mut self, ops: &[DocumentOp]) -> Result<(), Rejection> {
+        let options = &self.entry.options;
+        let (Some(name), None) = (options.owner.as_deref(), options.part) else {
+            return Ok(());
+        };
+        let (mut bytes, mut released) = (0, 0);
+        for key in self.undeclared(name, ops)? {
+            let (stored, lives) = self.known(&key)?;
+            let is_own = |head: &DocumentHead| head.holder().name() == Some(name);
+            let Some(known) = lives.as_ref().filter(|known| is_own(&known.head)) else {
+                // An expired document may count again for an entry with an earlier time.
+                if !stored.is_some_and(|stored| is_own(&stored.head)) {
+                    self.written.unindexed.push(layout::owned(name, &key));
+                }
+                continue;
+            };
+            if let Some(scope) = &options.scope {
+                scope.may_name(&key).map_err(Rejection::Forbidden)?;
+            }
+            if bytes > PAGE_BYTES {
+                break;
+            }
+            (bytes, released) = (bytes + known.data.len() + OVERHEAD, released + 1);
+            if released <= NAMED {
+                let detail = format!(
+                    "no longer declared by `{name}`, but kept because it is a document: it now belongs to nobody"
+                );
+                let key = key.clone();
+                self.written.kept.push(Warning { key, detail });
+            }
+            self.hand_over(key, (stored, lives), None);
+        }
+        if let (true, Some(last)) = (released > NAMED, self.written.kept.last_mut()) {
+            last.detail += &format!(", and so do {} more documents", released - NAMED);
+        }
+        Ok(())
+    }
+
+    /// The documents in the index of an owner that the operations do not write.
+    fn undeclared(&self, owner: &str, ops: &[DocumentOp]) -> Result<Vec<Key>, Rejection> {
+        let (prefix, mut undeclared) = (layout::owned_by(owner), Vec::new());
+        let declared = ops.iter().filter_map(|op| match op {
+            DocumentOp::Put { document, .. } => {
+                Some((&*document.namespace, &*document.collection, &*document.id))
+            }
+            DocumentOp::Delete(_) => None,
+        });
+        let declared: HashSet<_> = declared.collect();
+        self.ledger.scan(&prefix, &mut |at, _| {
+            undeclared.extend(layout::document_key(&at[prefix.len()..]).filter(|key| {
+                let (collection, id) = key.place();
+                !declared.contains(&(&*key.namespace, collection, id))
+            }));
+            Ok(())
+        })?;
+        Ok(undeclared)
+    }
+}

@@ -1,0 +1,127 @@
+//! Who a resource belongs to: nobody, the configuration file, or a pipeline that has applied it with `--owner`.
+
+use super::{FileDigest, State, Stored};
+use crate::resource::{Key, Kind, Spec};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use std::sync::Arc;
+use time::OffsetDateTime;
+
+/// Number of hex digits in [`Owner::declared`].
+const DIGITS: usize = 32;
+
+/// A pipeline that owns a resource or document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    pub(crate) name: Arc<str>,
+    /// The [digest](State::declaration) of the value that the files had last. The stored value stays until it changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) declared: Option<Box<str>>,
+}
+
+/// Who a resource or document belongs to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Holder {
+    #[default]
+    Nobody,
+    File(FileDigest),
+    Pipeline(Owner),
+}
+
+impl Holder {
+    /// The name of the configuration file as an owner, and as the author of revisions.
+    pub(crate) const FILE: &str = "config file";
+
+    /// Reads the two stored fields. Earlier releases know only the second one.
+    pub(crate) fn of(owner: Option<&Owner>, file: Option<&FileDigest>) -> Self {
+        match (owner, file) {
+            (Some(owner), _) => Self::Pipeline(owner.clone()),
+            (None, Some(digest)) => Self::File(digest.clone()),
+            (None, None) => Self::Nobody,
+        }
+    }
+
+    /// The value of the field `owner`.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Nobody => None,
+            Self::File(_) => Some(Self::FILE),
+            Self::Pipeline(owner) => Some(&owner.name),
+        }
+    }
+
+    /// The [digest](State::declaration) of the value that its files had last.
+    pub(crate) fn declared(&self, kind: Kind) -> Option<&str> {
+        match self {
+            Self::Nobody => None,
+            Self::File(digest) if kind == Kind::Document => digest.fields.get(..DIGITS),
+            Self::File(digest) => digest.sensitive.as_ref()?.get(..DIGITS),
+            Self::Pipeline(owner) => owner.declared.as_deref(),
+        }
+    }
+}
+
+impl Stored {
+    /// The name of its owner, which may be the configuration file.
+    pub(crate) fn owner(&self) -> Option<&str> {
+        let pipeline = self.owner.as_ref().map(|owner| &*owner.name);
+        pipeline.or(self.file.as_ref().map(|_| Holder::FILE))
+    }
+
+    /// Who it belongs to.
+    pub(crate) fn holder(&self) -> Holder {
+        Holder::of(self.owner.as_ref(), self.file.as_ref())
+    }
+}
+
+impl State {
+    /// Whether a pipeline owns a resource.
+    pub(crate) fn is_in_pipeline(&self, key: &Key) -> bool {
+        self.get(key).is_some_and(|stored| stored.owner.is_some())
+    }
+
+    /// Gives a resource to a holder. Another name is a change of the resource, and this returns `true`.
+    pub(crate) fn hand_over(&mut self, key: &Key, holder: Holder, now: OffsetDateTime) -> bool {
+        let Some(stored) = self.resources.get_mut(key).map(Arc::make_mut) else {
+            return false;
+        };
+        let is_other = stored.owner() != holder.name();
+        (stored.owner, stored.file) = match holder {
+            Holder::Nobody => (None, None),
+            Holder::File(digest) => (None, Some(digest)),
+            Holder::Pipeline(owner) => (Some(owner), None),
+        };
+        if is_other {
+            (stored.revision, stored.updated_at) = (self.revision + 1, now);
+        }
+        is_other
+    }
+
+    /// Sets the stored owner of a resource that was loaded.
+    pub(crate) fn set_owner(&mut self, key: &Key, owner: Option<Owner>) {
+        if let Some(stored) = self.resources.get_mut(key) {
+            Arc::make_mut(stored).owner = owner;
+        }
+    }
+
+    /// Notes who has written a resource last.
+    pub(crate) fn set_author(&mut self, key: &Key, author: Option<Arc<str>>) {
+        if let Some(stored) = self.resources.get_mut(key) {
+            Arc::make_mut(stored).updated_by = author;
+        }
+    }
+
+    /// The digest of a value that files declare and others may replace: a document, `data` of a secret or `credentials`.
+    /// It is the start of the digest that the configuration file has for the same JSON.
+    pub(crate) fn declaration(&self, value: &Json) -> Box<str> {
+        self.digest(&value.to_string())[..DIGITS].into()
+    }
+
+    /// The [digest](Self::declaration) of `data` of a secret or `credentials` of a consumer, if they are given.
+    pub(crate) fn declared_credentials(&self, spec: &Spec) -> Option<Box<str>> {
+        let has_them = matches!(spec, Spec::Secret(_) | Spec::Consumer(_));
+        let (_, value) = has_them.then(|| spec.sensitive())??;
+        Some(self.declaration(&value))
+    }
+}
