@@ -1,11 +1,12 @@
 //! The environment of the process, read once: values for `${VAR}`, and values from the files in `DGATE_…_FILE`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 #[cfg(feature = "cli")]
 use serde_json::Value as Json;
 
+use super::expression::{Expansion, is_one};
 use crate::input::diagnostic::{Diagnostic, join, steps};
 use crate::input::{Node, Value, text};
 
@@ -87,107 +88,100 @@ impl Environment {
         self.iter().filter(is_kept).collect()
     }
 
-    /// Adds the pointers of the strings into which [`Self::substitute`] will put the text of a file.
-    pub(super) fn find_file_uses(&self, node: &Node, pointer: &str, found: &mut BTreeSet<String>) {
-        match &node.value {
-            Value::String(text) => {
-                let uses = text.split("${").skip(1);
-                let mut names = uses.filter_map(|rest| rest.split([':', '}']).next());
-                if names.any(|name| self.file_of(name).is_some()) {
-                    found.insert(pointer.to_owned());
-                }
-            }
-            Value::List(items) => {
-                for (i, item) in items.iter().enumerate() {
-                    self.find_file_uses(item, &join(pointer, &i.to_string()), found);
-                }
-            }
-            Value::Map(entries) => {
-                for (key, value) in entries {
-                    self.find_file_uses(value, &join(pointer, &key.text), found);
-                }
-            }
-            _ => {}
-        }
+    /// Whether a text has got the content of a file.
+    pub(super) fn reads_file(&self, one: &Use) -> bool {
+        let mut names = one.values.iter().map(|(name, _)| name);
+        names.any(|name| self.file_of(name).is_some())
     }
 
-    /// Replaces `${VAR}` and `${VAR:-default}` in all strings of a tree. `$${` is an escaped `${`. The value of
-    /// `${DGATE_NAME}` can also be in the file that `DGATE_NAME_FILE` names.
+    /// Replaces the variables in all strings of a tree, as docker compose does: `${VAR}`, `${VAR:-default}`,
+    /// `${VAR:?error}` and `${VAR:+text}`. `$${` is an escaped `${`. The value of `${DGATE_NAME}` can also be in the
+    /// file that `DGATE_NAME_FILE` names.
     ///
-    /// The default is used if the variable is not set or empty. Braces with an invalid variable name stay unchanged,
-    /// and so does the source of modules, where `${…}` is JavaScript.
+    /// With the colon, an empty variable counts as not set. Other forms stay unchanged, and so does the source of
+    /// modules, where `${…}` is JavaScript.
     ///
     /// # Errors
     /// Variables that are not set and have no default, with their positions.
     pub fn substitute(&self, node: &mut Node) -> Vec<Diagnostic> {
-        let mut errors = Vec::new();
-        self.substitute_at(node, "", &mut errors);
-        errors
+        let mut found = Substituted::default();
+        self.substitute_at(node, "", &mut found);
+        found.errors
     }
 
-    fn substitute_at(&self, node: &mut Node, pointer: &str, errors: &mut Vec<Diagnostic>) {
+    /// Like [`Self::substitute`], for the part of a file at `pointer`.
+    pub(super) fn substitute_at(&self, node: &mut Node, pointer: &str, found: &mut Substituted) {
         match &mut node.value {
             Value::String(text) if text.contains("${") && !is_module_source(pointer) => {
-                match self.expand(text) {
+                let written = text.clone();
+                let mut met = Expansion::default();
+                let here = |detail| Diagnostic::new(pointer, node.span, detail);
+                match met.expand(&written, &|name| self.value(name)) {
                     Ok(expanded) => *text = expanded,
-                    Err(detail) => errors.push(Diagnostic::new(pointer, node.span, detail)),
+                    Err(detail) => found.errors.push(here(detail)),
+                }
+                found.warnings.extend(met.unknown.map(here));
+                if !met.values.is_empty() {
+                    found.uses.push(Use {
+                        pointer: pointer.to_owned(),
+                        written,
+                        values: met.values,
+                        #[cfg(feature = "cli")]
+                        missing: met.missing,
+                    });
                 }
             }
             Value::List(items) => {
                 for (i, item) in items.iter_mut().enumerate() {
-                    self.substitute_at(item, &join(pointer, &i.to_string()), errors);
+                    self.substitute_at(item, &join(pointer, &i.to_string()), found);
                 }
             }
             Value::Map(entries) => {
                 for (key, value) in entries {
-                    self.substitute_at(value, &join(pointer, &key.text), errors);
+                    self.substitute_at(value, &join(pointer, &key.text), found);
                 }
             }
             _ => {}
         }
     }
 
-    fn expand(&self, text: &str) -> Result<String, String> {
-        let mut expanded = String::with_capacity(text.len());
-        let mut rest = text;
-        while let Some(dollar) = rest.find('$') {
-            expanded.push_str(&rest[..dollar]);
-            rest = &rest[dollar..];
-            if let Some(after) = rest.strip_prefix("$${") {
-                expanded.push_str("${");
-                rest = after;
-                continue;
-            }
-            let variable = rest.strip_prefix("${").and_then(|inner| {
-                let (inner, after) = inner.split_once('}')?;
-                let (name, default) = match inner.split_once(":-") {
-                    Some((name, default)) => (name, Some(default)),
-                    None => (inner, None),
-                };
-                is_name(name).then_some((name, default, after))
-            });
-            let Some((name, default, after)) = variable else {
-                expanded.push('$');
-                rest = &rest[1..];
-                continue;
-            };
-            let value = self.value(name)?;
-            let value = match (value.as_deref(), default) {
-                (Some(""), Some(default)) | (None, Some(default)) => default,
-                (Some(value), _) => value,
-                (None, None) => {
-                    return Err(format!(
-                        "the environment variable `{name}` is not set; `${{{name}:-…}}` would give \
-                         a default, `$${{{name}}}` the text itself"
-                    ));
-                }
-            };
-            expanded.push_str(value);
-            rest = after;
-        }
-        expanded.push_str(rest);
-        Ok(expanded)
+    /// A text with the values of its variables, if all are set.
+    #[cfg(feature = "cli")]
+    pub(super) fn expanded(&self, text: &str) -> Option<String> {
+        Expansion::default()
+            .expand(text, &|name| self.value(name))
+            .ok()
     }
+}
+
+/// What a substitution has found.
+#[derive(Debug, Default)]
+pub(super) struct Substituted {
+    pub(super) errors: Vec<Diagnostic>,
+    /// Unknown forms.
+    pub(super) warnings: Vec<Diagnostic>,
+    pub(super) uses: Vec<Use>,
+}
+
+impl Substituted {
+    /// The pointers of the values that are only a variable.
+    pub(super) fn alone(&self) -> Vec<String> {
+        let alone = self.uses.iter().filter(|one| is_one(&one.written));
+        alone.map(|one| one.pointer.clone()).collect()
+    }
+}
+
+/// A text with variables.
+#[derive(Debug)]
+pub(super) struct Use {
+    pub(super) pointer: String,
+    /// The text in the file.
+    pub(super) written: String,
+    /// The names and values of its variables.
+    pub(super) values: Vec<(String, String)>,
+    /// A variable without a default that is not set or empty.
+    #[cfg(feature = "cli")]
+    pub(super) missing: Option<String>,
 }
 
 /// Escapes `${` as `$${` in all strings of a bundle that [`Environment::substitute`] would change, so that it returns
@@ -201,9 +195,10 @@ pub(crate) fn escape_variables(bundle: &mut Json) {
 fn escape_at(json: &mut Json, pointer: &str) {
     match json {
         Json::String(text) if text.contains("${") && !is_module_source(pointer) => {
-            // Braces with an invalid variable name need no escape.
-            let same = Environment::default().expand(text);
-            if same.as_ref() != Ok(text) {
+            // `${secret:NAME}` needs no escape.
+            let mut met = Expansion::default();
+            let same = met.expand(text, &|_| Ok(None));
+            if same.as_ref() != Ok(text) || met.unknown.is_some() {
                 *text = text.replace("${", "$${");
             }
         }
@@ -234,12 +229,6 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
         || name.contains("_SERVICE_PORT")
         || name.ends_with("_PORT") && scheme.is_some_and(is_protocol)
         || words.windows(3).any(is_of_port)
-}
-
-fn is_name(name: &str) -> bool {
-    !name.starts_with(|c: char| c.is_ascii_digit())
-        && !name.is_empty()
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 /// Whether this is `/modules/N/source` of a bundle, alone or under the `resources` of a file.

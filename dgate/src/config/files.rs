@@ -12,16 +12,16 @@ use crate::input::{Key, Node, Value};
 use crate::resource::{MAX_SOURCE, SourceTooLarge};
 
 /// A field that can be read from a file.
-struct Field {
+pub(super) struct Field {
     /// The kind, as named in bundles.
-    list: &'static str,
-    name: &'static str,
-    file: &'static str,
+    pub(super) list: &'static str,
+    pub(super) name: &'static str,
+    pub(super) file: &'static str,
     /// Whether one of the two fields is required.
-    required: bool,
+    pub(super) required: bool,
 }
 
-const FIELDS: [Field; 3] = [
+pub(super) const FIELDS: [Field; 3] = [
     Field {
         list: "modules",
         name: "source",
@@ -45,11 +45,12 @@ const FIELDS: [Field; 3] = [
 /// The files of the texts in a bundle, by the JSON pointer of each text.
 pub type Files = BTreeMap<String, PathBuf>;
 
-/// Replaces file references with the content of the files. Relative paths refer to `dir`.
+/// Replaces file references with the content of the files. `dir` gets the position of a relative path, and returns its
+/// base.
 ///
 /// The pointers of errors start at the root of the bundle. An unreadable file is replaced with an empty text, so that
 /// there are no further errors about it.
-pub(super) fn inline(bundle: &mut Node, dir: &Path) -> (Files, Vec<Diagnostic>) {
+pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files, Vec<Diagnostic>) {
     let (mut files, mut errors) = (Files::new(), Vec::new());
     let Value::Map(lists) = &mut bundle.value else {
         return (files, errors);
@@ -74,13 +75,14 @@ impl Field {
         &self,
         item: &mut Node,
         pointer: &str,
-        dir: &Path,
+        dir: &dyn Fn(Span) -> PathBuf,
         errors: &mut Vec<Diagnostic>,
     ) -> Option<PathBuf> {
+        let (name, file) = (self.name, self.file);
+        item.retain(|key, node| node.value != Value::Null || key != name && key != file);
         let Value::Map(entries) = &mut item.value else {
             return None;
         };
-        let (name, file) = (self.name, self.file);
         let given = entries.iter().any(|(key, _)| key.text == name);
         let named = entries.iter().position(|(key, _)| key.text == file);
         let Some((key, node)) = named.map(|at| entries.remove(at)) else {
@@ -104,6 +106,7 @@ impl Field {
         let read = match node.as_str() {
             Some("") | None => Err(format!("`{file}` must be the path of a file")),
             Some(path) => {
+                let dir = dir(node.span);
                 // Keeps the path short if the directory is the working directory.
                 let path = if dir == Path::new(".") {
                     PathBuf::from(path)

@@ -21,6 +21,8 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
         b"a = 1\r\n[b.c]\r\nd = [\"e\", 2026-01-02, {f = 1.5}]\r\n[[g]]\r\nh = '''\r\ni'''\r\n",
         b"\xff\xfea\0:\0 \x001\0",
         b"${A} $${A} ${EMPTY:-b} ${1} $",
+        b"${B:-${EMPTY-${A}}} ${A:+${A:?c}} ${B+{}} ${a+1} ${A:=d}",
+        b"documents:\n- {id: a}\n---\nresources: {documents: [&x {}, *x]}\n",
         b"a: 1\n\xef\xbb\xbf\xef\xbb\xbfb: 2\n",
         b"1h30m1.5s",
         b"1.5KiB",
@@ -42,6 +44,9 @@ pub(crate) const TARGET: FuzzTarget = FuzzTarget {
         b"*x",
         b"${",
         b":-",
+        b":?",
+        b"+",
+        b"}",
         b"none",
         b"ms",
         b"TB",
@@ -141,9 +146,6 @@ fn assert_sum(text: &str, found: f64, factor: impl Fn(&str) -> f64) {
 }
 
 fn check_variables(text: &str) {
-    static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(?::-([^}]*))?\}").expect("a valid pattern")
-    });
     if !text.contains('$') {
         return;
     }
@@ -156,26 +158,73 @@ fn check_variables(text: &str) {
             .filter(|_| errors.is_empty())
             .map(str::to_owned)
     };
-    let mut complete = true;
-    let expected = VARIABLE.replace_all(text, |found: &regex::Captures<'_>| {
-        let Some(name) = found.get(1) else {
-            return "${".to_owned();
-        };
-        let (set, default) = (environment.get(name.as_str()), found.get(2));
-        let value = set.filter(|value| !value.is_empty());
-        let value = value.or(default.map(|default| default.as_str())).or(set);
-        complete &= value.is_some();
-        value.unwrap_or_default().to_owned()
-    });
-    assert_eq!(expand(text).as_deref(), complete.then_some(&*expected));
+    assert_eq!(expand(text), expanded(text, &environment));
     assert_eq!(expand(&text.replace("${", "$${")).as_deref(), Some(text));
+}
+
+/// The model of variables. `None` if a required one is missing.
+fn expanded(mut text: &str, environment: &Environment) -> Option<String> {
+    static START: LazyLock<Regex> = LazyLock::new(|| {
+        let forms = r"\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(\}|:[-?+])|\$\{([A-Z_][A-Z0-9_]*)([-?+])";
+        Regex::new(forms).expect("a valid pattern")
+    });
+    static BRACE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\$\{|\}").expect("a valid pattern"));
+    let mut result = String::new();
+    while let Some(found) = START.captures(text) {
+        let start = found.get_match();
+        result += &text[..start.start()];
+        text = &text[start.end()..];
+        let mut groups = found.iter().skip(1).flatten().map(|group| group.as_str());
+        let Some((name, sign)) = groups.next().zip(groups.next()) else {
+            result += "${";
+            continue;
+        };
+        let value = environment.get(name);
+        if sign == "}" {
+            result += value?;
+            continue;
+        }
+        let mut depth = 1;
+        let end = BRACE.find_iter(text).find(|brace| {
+            depth += if brace.as_str() == "}" { -1 } else { 1 };
+            depth == 0 || depth > 17
+        });
+        let Some(end) = end.filter(|_| depth == 0) else {
+            result += start.as_str();
+            continue;
+        };
+        let value = value.filter(|value| !value.is_empty() || !sign.starts_with(':'));
+        match (sign.trim_start_matches(':'), value) {
+            ("+", Some(_)) | ("-", None) => result += &expanded(&text[..end.start()], environment)?,
+            ("+", None) => {}
+            _ => result += value?,
+        }
+        text = &text[end.end()..];
+    }
+    Some(result + text)
+}
+
+/// A text with one document is the same for the parser of several. Only its `documents` go another way.
+#[cfg(feature = "cli")]
+fn check_documents(text: &str, format: Format, one: Option<&Node>) {
+    let mut streamed = 0;
+    let all = crate::input::parse_all(text, format, &mut |_| streamed += 1);
+    // The JSON parser reads YAML that is JSON, and has its own limits.
+    let is_json = format == Format::Yaml && plain_lines(text, false).trim_start().starts_with('{');
+    if let Some(one) = one.filter(|one| one.value != Value::Null && streamed == 0 && !is_json) {
+        assert_eq!(all, Ok(vec![one.clone()]));
+    }
 }
 
 fn check_tree(text: &str, format: Format) {
     let plain = plain_lines(text, false);
     // YAML reports the end of a text on a line of its own.
     let lines = plain.split('\n').count() + 1;
-    let tree = match parse(text, format) {
+    let parsed = parse(text, format);
+    #[cfg(feature = "cli")]
+    check_documents(text, format, parsed.as_ref().ok());
+    let tree = match parsed {
         Ok(tree) => tree,
         Err(errors) => {
             assert!(!errors.is_empty());

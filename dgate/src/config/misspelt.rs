@@ -2,6 +2,7 @@
 
 use super::Config;
 use super::environment::{Environment, FILE_SUFFIX, PREFIX, is_service_link};
+use super::expression::split_name;
 use super::overrides::{SECTIONS, overrides};
 use crate::input::validate::{field_paths, nearest, schema_of};
 
@@ -52,7 +53,8 @@ pub(super) fn warnings(env: &Environment, file: &str) -> Vec<String> {
 }
 
 fn is_used(name: &str, file: &str) -> bool {
-    file.contains(&format!("${{{name}}}")) || file.contains(&format!("${{{name}:-"))
+    let mut uses = file.split("${").skip(1);
+    uses.any(|rest| split_name(rest).0 == name)
 }
 
 /// The most similar variable. Both names have no prefix.

@@ -16,8 +16,9 @@
 //! assert_eq!(config.admin.max_body.bytes(), 64 * 1024 * 1024);
 //! ```
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use dgate_core::Registry;
 pub use dgate_core::units::{Duration, Limit, Size};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -29,18 +30,25 @@ mod cautions;
 mod checks;
 mod cluster;
 mod environment;
+mod expression;
 mod files;
 #[cfg(any(test, dgate_fuzz))]
 pub(crate) mod fuzz;
+mod grants;
+#[cfg(feature = "cli")]
+pub(crate) mod joined;
 mod load;
 mod log;
 #[cfg(feature = "cli")]
 mod misspelt;
+mod numbers;
 mod overrides;
 #[cfg(feature = "cli")]
 mod preview;
 mod proxy;
 mod redact;
+#[cfg(feature = "admin")]
+pub(crate) mod schema;
 mod telemetry;
 #[cfg(feature = "admin")]
 mod write_yaml;
@@ -68,13 +76,15 @@ pub use environment::Environment;
 pub(crate) use environment::escape_variables;
 pub use files::Files;
 pub(crate) use files::{place_in, read_source};
+pub use grants::{AdminGrant, AdminRole};
 pub(crate) use load::load_with_defaults;
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,
 };
 #[cfg(feature = "cli")]
-pub(crate) use load::{bytes_of, tree_of};
+pub(crate) use load::{bytes_of, resolve, tree_of};
 pub use log::{LogConfig, LogFormat, LogLevel};
+use numbers::Variables;
 #[cfg(feature = "cli")]
 pub(crate) use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyTlsConfig};
@@ -121,6 +131,8 @@ pub struct Config {
     #[serde(default)]
     #[schemars(schema_with = "map_or_null")]
     pub resources: Option<serde_json::Value>,
+    #[serde(skip)]
+    pub(crate) variables: Variables,
 }
 
 fn map_or_null(_: &mut SchemaGenerator) -> Schema {
@@ -142,6 +154,7 @@ impl Default for Config {
             proxy: ProxyConfig::default(),
             admin: AdminConfig::default(),
             resources: None,
+            variables: Variables::default(),
         }
     }
 }
@@ -160,12 +173,58 @@ impl Config {
     /// # Errors
     /// All errors in the structure. If there are none, all errors in the combination of fields.
     pub fn from_node(node: &Node) -> Result<Self, Vec<Diagnostic>> {
-        let config = typed::<Self>(node)?;
+        let mut known = node.clone();
+        known.retain(|name, _| !crate::input::is_extension(name));
+        let config = typed::<Self>(&known)?;
         let errors = config.check(node);
         if errors.is_empty() {
             Ok(config)
         } else {
             Err(errors)
+        }
+    }
+
+    /// Converts variables in configurations of plugins to numbers and booleans, here and in the bundle of the file.
+    pub(crate) fn type_variables(&mut self, resources: Option<&mut Node>, plugins: &Registry) {
+        let variables = &self.variables;
+        if variables.in_plugins.is_empty() {
+            return;
+        }
+        let convert = |path: &[&str], part: &mut Node| {
+            let mut file = Node::new(Value::Null);
+            file.set(path, std::mem::replace(part, Node::new(Value::Null)));
+            let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
+            variables.type_in(&mut file, &schema_of);
+            if let Some(converted) = file.at_mut(&format!("/{}", path.join("/"))) {
+                std::mem::swap(part, converted);
+            }
+        };
+        let mut global = Node::from_json(&serde_json::json!(self.proxy.plugins));
+        convert(&["proxy", "plugins"], &mut global);
+        for (at, plugin) in self.proxy.plugins.iter_mut().enumerate() {
+            if let Some(config) = global.at(&format!("/{at}/config")) {
+                plugin.config = config.to_json();
+            }
+        }
+        match (resources, &mut self.resources) {
+            (Some(bundle), _) => convert(&["resources"], bundle),
+            (None, Some(json)) => {
+                let mut bundle = Node::from_json(json);
+                convert(&["resources"], &mut bundle);
+                *json = bundle.to_json();
+            }
+            (None, None) => {}
+        }
+    }
+
+    /// Logs the unknown forms of variables in the file `source`.
+    pub(crate) fn warn_of_variables(&self, source: Option<&Path>) {
+        let name = source.map(|path| path.display().to_string());
+        for warning in told(&self.variables.warnings) {
+            tracing::warn!(
+                "{}",
+                warning.render(name.as_deref().unwrap_or("configuration"))
+            );
         }
     }
 }

@@ -39,16 +39,38 @@ pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
         Format::Json => super::json::parse(text),
         Format::Toml => super::toml::parse(text),
     };
-    parsed.map_err(|mut errors| {
-        if let [error] = errors.as_mut_slice()
-            && error.pointer.is_empty()
-            && let Some(span) = error.span
-            && let Some(cause) = likely_cause(text, format, span.line)
-        {
-            error.detail = format!("{}; {cause}", error.detail);
+    parsed.map_err(|errors| explained(errors, text, format))
+}
+
+/// Like [`parse`], with all YAML documents of the text. Items of `documents` may go to `sink` instead of the tree.
+#[cfg(feature = "cli")]
+pub(crate) fn parse_all(
+    text: &str,
+    format: Format,
+    sink: super::tree::Sink<'_>,
+) -> Result<Vec<Node>, Vec<Diagnostic>> {
+    let text = &*super::text::plain_lines(text, matches!(format, Format::Toml));
+    // JSON from a pipe has no extension, and the YAML parser would keep all its tokens in memory.
+    let is_json = || text.trim_start().starts_with('{') && super::json::check(text).is_ok();
+    let parsed = match format {
+        Format::Yaml if !is_json() => super::yaml::parse_all(text, sink),
+        Format::Yaml | Format::Json => {
+            super::json::parse_into(text, Some(sink)).map(|one| vec![one])
         }
-        errors
-    })
+        Format::Toml => super::toml::parse(text).map(|one| vec![one]),
+    };
+    parsed.map_err(|errors| explained(errors, text, format))
+}
+
+fn explained(mut errors: Vec<Diagnostic>, text: &str, format: Format) -> Vec<Diagnostic> {
+    if let [error] = errors.as_mut_slice()
+        && error.pointer.is_empty()
+        && let Some(span) = error.span
+        && let Some(cause) = likely_cause(text, format, span.line)
+    {
+        error.detail = format!("{}; {cause}", error.detail);
+    }
+    errors
 }
 
 /// What a copy from a web page or a shell may have added at a syntax error. YAML notices it one line later.

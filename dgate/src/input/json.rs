@@ -4,20 +4,27 @@
 //! JSON is not parsed as YAML, although YAML 1.2 is officially a superset, because the YAML parser rejects surrogate
 //! pairs and keys with more than 1024 characters.
 
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+
 use super::diagnostic::{Diagnostic, Lines, Span, join};
-use super::tree::{Key, MAX_DEPTH, Node, Value, duplicate, too_deep};
+use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
 /// Parses a JSON text, see [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
+    parse_into(text, None)
+}
+
+/// Like [`parse`]. The items of `documents` go to `sink`, if there is one.
+pub(super) fn parse_into(text: &str, sink: Option<Sink<'_>>) -> Result<Node, Vec<Diagnostic>> {
     let lines = Lines::new(text);
-    // Parsed to a `Value` and not to `IgnoredAny`, which would accept escapes and numbers that no value can represent.
-    if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
+    if let Err(error) = check(text) {
         return Err(vec![syntax(&error, &lines)]);
     }
     let mut walk = Walk {
         text,
         at: 0,
         lines,
+        sink,
         errors: Vec::new(),
     };
     match walk.value("", 1) {
@@ -27,6 +34,62 @@ pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
             walk.errors.push(fatal);
             Err(walk.errors)
         }
+    }
+}
+
+/// Checks the syntax.
+pub(super) fn check(text: &str) -> serde_json::Result<()> {
+    serde_json::from_str(text).map(|Discarded| ())
+}
+
+/// Any value, which is not kept. `IgnoredAny` would accept escapes and numbers that no value can represent.
+struct Discarded;
+
+impl<'de> Deserialize<'de> for Discarded {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_any(Self)
+    }
+}
+
+impl<'de> Visitor<'de> for Discarded {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self, A::Error> {
+        while entries.next_entry::<Self, Self>()?.is_some() {}
+        Ok(self)
     }
 }
 
@@ -40,14 +103,15 @@ fn syntax(error: &serde_json::Error, lines: &Lines<'_>) -> Diagnostic {
 }
 
 /// Walks over text that is known to be valid JSON.
-struct Walk<'a> {
+struct Walk<'a, 's> {
     text: &'a str,
     at: usize,
     lines: Lines<'a>,
+    sink: Option<Sink<'s>>,
     errors: Vec<Diagnostic>,
 }
 
-impl Walk<'_> {
+impl Walk<'_, '_> {
     /// The next byte that is not white space, without consuming it. The text is valid JSON, so there always is one
     /// where a token is expected.
     fn peek(&mut self) -> u8 {
@@ -105,6 +169,7 @@ impl Walk<'_> {
                 }
             }
         }
+        entries.shrink_to_fit();
         Ok(Value::Map(entries))
     }
 
@@ -112,9 +177,14 @@ impl Walk<'_> {
         self.take(b'[');
         let mut items = Vec::new();
         while !self.take(b']') {
-            items.push(self.value(&join(pointer, &items.len().to_string()), depth + 1)?);
+            let item = self.value(&join(pointer, &items.len().to_string()), depth + 1)?;
+            match &mut self.sink {
+                Some(sink) if is_streamed(pointer) => sink(item),
+                _ => items.push(item),
+            }
             self.take(b',');
         }
+        items.shrink_to_fit();
         Ok(Value::List(items))
     }
 

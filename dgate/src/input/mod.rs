@@ -15,8 +15,12 @@ pub(crate) mod validate;
 mod yaml;
 
 pub use diagnostic::{Diagnostic, Span, Within, join, steps};
+#[cfg(feature = "cli")]
+pub(crate) use format::parse_all;
 pub use format::{Format, parse};
 pub use plugin_use::PluginUse;
+pub(crate) use tree::is_extension;
 pub use tree::{Key, MAX_DATA_DEPTH, MAX_DEPTH, Node, Value};
-pub(crate) use validate::{NAME, TIME_FORMAT, parse_time};
+pub(crate) use validate::{NAME, TIME_FORMAT, drop_nulls, parse_time};
 pub use validate::{schema_of, typed, typed_at, validate_at};
+pub(crate) use yaml::core as plain_scalar;

@@ -99,6 +99,25 @@ impl Node {
         })
     }
 
+    /// Like [`Self::at`], for changes.
+    pub(crate) fn at_mut(&mut self, pointer: &str) -> Option<&mut Node> {
+        steps(pointer).try_fold(self, |node, step| match &mut node.value {
+            Value::List(items) => items.get_mut(step.parse::<usize>().ok()?),
+            Value::Map(entries) => {
+                let found = entries.iter_mut().find(|(key, _)| key.text == step);
+                found.map(|(_, node)| node)
+            }
+            _ => None,
+        })
+    }
+
+    /// Removes the entries that `keep` rejects, if this is a map.
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&str, &Node) -> bool) {
+        if let Value::Map(entries) = &mut self.value {
+            entries.retain(|(key, node)| keep(&key.text, node));
+        }
+    }
+
     /// An error at `pointer`, with the position of the node there or of its nearest existing parent.
     pub fn diagnose(&self, pointer: &str, detail: impl Into<String>) -> Diagnostic {
         let mut above = pointer;
@@ -198,6 +217,19 @@ impl Value {
             Self::Float(number.as_f64().unwrap_or_default())
         }
     }
+}
+
+/// Whether a field at the top of a file is ignored: `$schema` is for editors, and `x-…` holds YAML anchors.
+pub(crate) fn is_extension(name: &str) -> bool {
+    name == "$schema" || name.starts_with("x-")
+}
+
+/// Takes items of `documents` from a parser as soon as each one is complete, so that they are never in memory together.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(Node);
+
+/// Whether the items of the list at `pointer` go to a [`Sink`].
+pub(crate) fn is_streamed(pointer: &str) -> bool {
+    matches!(pointer, "/documents" | "/resources/documents")
 }
 
 /// The error for a duplicate key.

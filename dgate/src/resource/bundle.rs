@@ -1,7 +1,7 @@
 //! Bundles: resources grouped by kind, as in configuration files and `apply`.
 
 use super::{Kind, Spec, check};
-use crate::input::{Diagnostic, Node, Value, join, validate_at};
+use crate::input::{Diagnostic, Node, Value, is_extension, join, validate_at};
 use serde_json::{Map, Value as Json, json};
 
 /// The resources of a bundle, each with its JSON pointer.
@@ -19,6 +19,7 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
         .collect();
     let outline = json!({"type": "object", "properties": lists, "additionalProperties": false});
     let mut errors = validate_at(node, &outline, "");
+    errors.retain(|error| !error.pointer.strip_prefix('/').is_some_and(is_extension));
     let mut bundle = Bundle::new();
     let mut sound = Vec::new();
     let mut seen = std::collections::HashMap::new();

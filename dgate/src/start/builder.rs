@@ -278,6 +278,16 @@ impl Builder {
         }
     }
 
+    /// The plugins that a gateway of this builder has.
+    #[cfg(feature = "cli")]
+    pub(crate) fn all_plugins(&self) -> Registry {
+        #[cfg_attr(not(feature = "plugins"), expect(unused_mut))]
+        let mut all = self.registry.clone();
+        #[cfg(feature = "plugins")]
+        all.add_defaults(crate::plugins::built_in());
+        all
+    }
+
     /// A builder with what decides whether a configuration is valid: the plugins and routes of this one.
     #[cfg(feature = "cli")]
     pub(crate) fn for_check(&self) -> Self {
@@ -356,7 +366,8 @@ impl Builder {
         #[cfg(feature = "tls")]
         let _random = super::random::WarmUp::start();
         self = self.load()?;
-        let config = self.config.unwrap_or_default();
+        let mut config = self.config.unwrap_or_default();
+        config.warn_of_variables(self.source.as_deref());
         if config.cluster.is_some() && !self.joins_cluster {
             let detail = "only `run()` and `cli()` take part in a cluster: use one of them, or remove `cluster`";
             return Err(ConfigError::at(self.source.as_deref(), "/cluster", detail).into());
@@ -370,6 +381,7 @@ impl Builder {
         dgate_core::upstream::set_workers(server::worker_count(config.proxy.workers));
         #[cfg(feature = "plugins")]
         self.registry.add_defaults(crate::plugins::built_in());
+        config.type_variables(self.resources.as_mut(), &self.registry);
         let globals = Settings::globals(&config);
         let settings = Settings::read(&config, &self.base, self.source.as_deref())?;
         let ledger = open_storage(config.storage.as_ref(), &self.base)?;

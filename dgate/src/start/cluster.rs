@@ -78,8 +78,10 @@ pub(super) fn declare_in_cluster(
 fn declare(gateway: &DGate, cluster: &Cluster, pending: &Pending) -> Result<(), StartError> {
     while !cluster.is_stopped() {
         if cluster.has_state() {
-            let pending = pending.lock();
-            let Some(file) = &*pending else { break };
+            let mut pending = pending.lock();
+            let Some(file) = &mut *pending else { break };
+            let plugins = gateway.control().registry();
+            file.config.type_variables(file.resources.as_mut(), plugins);
             let declared = file.resources.as_ref().map(|bundle| Declared {
                 bundle,
                 files: &file.files,

@@ -111,7 +111,11 @@ pub(crate) fn take_over(
     server: &Server,
     loaded: &Loaded,
 ) -> Result<(), StartError> {
+    let mut loaded = loaded.clone();
+    let plugins = gateway.control().registry();
+    (loaded.config).type_variables(loaded.resources.as_mut(), plugins);
     let source = loaded.source.as_deref();
+    loaded.config.warn_of_variables(source);
     let keys = default_certificate(&loaded.config, &loaded.base_dir, source)?;
     let settings = Settings::read(&loaded.config, &loaded.base_dir, source)?;
     let declared = loaded.resources.as_ref().map(|bundle| Declared {

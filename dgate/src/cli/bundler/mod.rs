@@ -10,7 +10,7 @@ mod imports;
 mod resources;
 
 pub(super) use imports::extension;
-pub(super) use resources::{add_inputs, bundle_resources, modules, relocate};
+pub(super) use resources::{add_inputs, bundle_resources, relocate};
 
 use crate::config::{Diagnostic, Problem, Span};
 use crate::input::source_map::{COMMENT, InlineMap};

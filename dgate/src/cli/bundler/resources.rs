@@ -7,7 +7,7 @@ use crate::gateway::StartError;
 use crate::resource::Language;
 
 /// The namespace and the name of each module in a tree of resources.
-pub(in crate::cli) fn modules(resources: &Node) -> Vec<(String, String)> {
+fn modules(resources: &Node) -> Vec<(String, String)> {
     let Some(Value::List(items)) = resources.get("modules").map(|list| &list.value) else {
         return Vec::new();
     };

@@ -1,56 +1,138 @@
 //! `dgate check`: validates configuration files, bundles and modules without a gateway.
 
 use super::INVALID;
+use super::client::Verdict;
 use crate::admin::Admin;
-use crate::config::{self, ConfigError, Environment, Files, Key, Node, Span, Value};
-use crate::gateway::{DGate, Declared, StartError, apply_bundle};
-use crate::resource;
+use crate::config::joined::{
+    Reader, has_bundle, has_resources, has_settings, key_of, with_folders,
+};
+use crate::config::{self, Diagnostic, Environment, Node, Span, Value};
+use crate::gateway::{DGate, StartError};
+use crate::resource::{Key, Kind};
 use crate::start::Builder;
 use crate::start::cautions::unused_storage;
 use crate::start::listeners::default_certificate;
 use crate::store::seal::is_backup;
 #[cfg(feature = "js")]
 use module::check as check_module;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+mod bundles;
 #[cfg(feature = "js")]
 mod module;
 mod public;
 
+/// The end of the line for a valid bundle.
+const BUNDLE: &str = " (a bundle, for dgate apply)";
+
 /// Arguments of `dgate check`.
 #[derive(clap::Args)]
 pub(super) struct Check {
-    /// Configuration files, bundles, and modules (.ts, .js)
-    #[arg(required = true, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    /// Configuration files, bundles, folders with bundles, and modules (.ts, .js). With a folder or an overlay, all
+    /// bundles are checked together
+    #[arg(required = true, value_name = "FILE|DIR", value_hint = clap::ValueHint::AnyPath)]
     files: Vec<PathBuf>,
+    /// File with merge patches for resources of the other files; can be repeated
+    #[arg(long = "overlay", value_name = "FILE", value_hint = clap::ValueHint::AnyPath)]
+    overlays: Vec<PathBuf>,
+    #[command(flatten)]
+    verdict: Verdict,
+}
+
+/// What was printed.
+#[derive(Default)]
+struct Report {
+    errors: Vec<String>,
+    warnings: Warnings,
+}
+
+impl Report {
+    /// Prints the result for `name`. `kind` is the type of its content, if that may be unexpected.
+    fn add(&mut self, name: &Path, kind: &str, result: Result<Warnings, Vec<StartError>>) {
+        match result {
+            Ok(warnings) => {
+                warnings.iter().for_each(|warning| eprintln!("{warning}"));
+                eprintln!("{}: ok{kind}", name.display());
+                self.warnings.extend(warnings);
+            }
+            Err(errors) => {
+                for error in errors {
+                    eprintln!("{error}");
+                    let is_served = kind != BUNDLE && !is_module(name);
+                    if let Some(hint) = super::unbundled(&error).filter(|_| is_served) {
+                        eprintln!("hint: {hint}");
+                    }
+                    self.errors.push(error.to_string());
+                }
+            }
+        }
+    }
+
+    fn add_alone(&mut self, file: &Path, result: Result<Warnings, StartError>) {
+        self.add(file, "", result.map_err(|error| vec![error]));
+    }
 }
 
 impl Check {
     pub(super) fn run(self, program: &Builder) -> ExitCode {
-        let mut sound = true;
-        for file in &self.files {
-            match check(program.for_check(), file) {
-                Ok((warnings, kind)) => {
-                    for warning in warnings {
-                        eprintln!("{warning}");
-                    }
-                    eprintln!("{}: ok{kind}", file.display());
+        let (environment, mut report) = (Environment::of_process(), Report::default());
+        let (modules, others): (Vec<_>, Vec<_>) = self
+            .files
+            .iter()
+            .cloned()
+            .partition(|path| is_module(path) && !path.is_dir());
+        if self.overlays.is_empty() && !others.iter().any(|path| path.is_dir()) {
+            for file in &self.files {
+                check_alone(program, file, &environment, &mut report);
+            }
+        } else {
+            for file in &modules {
+                report.add_alone(file, check_module(file));
+            }
+            let read = self.read_together(program, &others, &environment, &mut report);
+            let result = read.map_err(|error| vec![error]);
+            let result = result.and_then(|reader| bundles::check(program.for_check(), reader));
+            let names: Vec<_> = others.iter().map(|path| path.to_string_lossy()).collect();
+            report.add(Path::new(&names.join(", ")), BUNDLE, result);
+        }
+        self.verdict.print(&report.errors, &report.warnings);
+        match report.errors.is_empty() {
+            true => ExitCode::SUCCESS,
+            false => ExitCode::from(INVALID),
+        }
+    }
+
+    /// Reads the files as `dgate apply` does. A configuration file that is given by name also gets its own check.
+    fn read_together<'e>(
+        &self,
+        program: &Builder,
+        named: &[PathBuf],
+        environment: &'e Environment,
+        report: &mut Report,
+    ) -> Result<Reader<'e>, StartError> {
+        let overlays = with_folders(&self.overlays, &[])?;
+        let mut reader = Reader::new(environment);
+        for file in &overlays {
+            reader.overlay(file, &content(file)?);
+        }
+        for file in with_folders(named, &overlays)? {
+            let bytes = content(&file)?;
+            if named.contains(&file) && has_settings(&file, &bytes) {
+                let declares = has_resources(&file, &bytes);
+                // Its resources may need the overlays.
+                if overlays.is_empty() || !declares {
+                    let checked = check_config(program.for_check(), &file, &bytes, environment);
+                    report.add_alone(&file, checked);
                 }
-                Err(error) => {
-                    eprintln!("{error}");
-                    if let Some(hint) = super::unbundled(&error).filter(|_| !is_module(file)) {
-                        eprintln!("hint: {hint}");
-                    }
-                    sound = false;
+                if !declares {
+                    continue;
                 }
             }
+            reader.file(&file, &bytes);
         }
-        if sound {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::from(INVALID)
-        }
+        Ok(reader)
     }
 }
 
@@ -62,12 +144,27 @@ fn is_module(file: &Path) -> bool {
     matches!(extension, Some("ts" | "js" | "mts" | "mjs" | "tsx" | "jsx"))
 }
 
-/// Checks a file. Also returns the type of its content, if that may be unexpected.
-fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), StartError> {
+fn check_alone(program: &Builder, file: &Path, environment: &Environment, report: &mut Report) {
     if is_module(file) {
-        return check_module(file).map(|warnings| (warnings, ""));
+        return report.add_alone(file, check_module(file));
     }
-    // Read only once, because a pipe provides its text only to the first reader.
+    match content(file) {
+        Ok(bytes) if has_bundle(file, &bytes) => {
+            let mut reader = Reader::new(environment);
+            reader.file(file, &bytes);
+            drop(bytes);
+            report.add(file, BUNDLE, bundles::check(program.for_check(), reader));
+        }
+        read => {
+            let check =
+                |bytes: Vec<u8>| check_config(program.for_check(), file, &bytes, environment);
+            report.add_alone(file, read.and_then(check));
+        }
+    }
+}
+
+/// The content of a file. It is read only once, because a pipe provides its text only to the first reader.
+fn content(file: &Path) -> Result<Vec<u8>, StartError> {
     let bytes = config::bytes_of(file)?;
     if is_backup(&bytes) {
         let why = "an encrypted backup: `dgate diff -f FILE` decrypts it and shows its changes";
@@ -76,190 +173,96 @@ fn check(program: Builder, file: &Path) -> Result<(Warnings, &'static str), Star
             source: std::io::Error::new(std::io::ErrorKind::InvalidInput, why),
         });
     }
-    let tree = config::tree_of(file, &bytes)?;
-    let environment = Environment::of_process();
-    let mut found = Warnings::new();
-    let (mut kind, places) = ("", tree.clone());
-    let gateway = if config::looks_like_bundle(&tree) {
-        kind = " (a bundle, for dgate apply)";
-        check_bundle(program, file, tree, &environment, &mut found)?
-    } else {
-        let mut loaded = config::check(file, tree, &environment)?;
-        let cautions = loaded.config.cautions().into_iter().map(|caution| {
-            let detail = format!("warning: {}", caution.detail);
-            places.diagnose(caution.pointer, detail)
-        });
-        let risky = public::of_config(&loaded.config, &places, loaded.resources.as_ref());
-        let name = file.display().to_string();
-        found.extend(cautions.chain(risky).map(|place| place.render(&name)));
-        // With a `storage`, the result would depend on the directory in which the gateway starts.
-        if loaded.config.storage.is_none() {
-            let unused = unused_storage(&loaded.config, &loaded.base_dir);
-            found.extend(unused.map(|warning| format!("{name}: warning: {warning}")));
-        }
-        if let crate::config::Limit::Of(address) = loaded.config.admin.listen {
-            let config = loaded.config.admin.clone();
-            Admin::configured(address, config, &loaded.base_dir, Some(file)).check()?;
-        }
-        default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
-        crate::acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
-        // The `OTEL_*` variables here may not be those of the gateway.
-        #[cfg(feature = "telemetry")]
-        crate::telemetry::Settings::read(
-            &loaded.config,
-            &loaded.base_dir,
-            Some(file),
-            &config::Environment::default(),
-        )?;
-        // Compiles everything like `serve`, but without listeners, storage and cluster.
-        (loaded.config.storage, loaded.config.cluster) = (None, None);
-        program.loaded(loaded).build_now()?
-    };
-    let snapshot = gateway.control().snapshot().load();
-    let name = file.display().to_string();
-    found.extend(snapshot.warnings().map(|warning| {
-        let text = format!("warning: {}: {}", warning.key, warning.detail);
-        match snapshot
-            .pointer_of(warning)
-            .zip(pointer_to(&warning.key, &places))
-        {
-            Some((field, resource)) => places.diagnose(&(resource + field), text).render(&name),
-            None => format!("{name}: {text}"),
-        }
-    }));
-    Ok((found, kind))
+    Ok(bytes)
 }
 
-/// The JSON pointer of a resource in a configuration file or a bundle. `None` if its name comes from a variable.
-fn pointer_to(key: &resource::Key, file: &Node) -> Option<String> {
-    if key.is_globals() {
-        return Some("/proxy".to_owned());
-    }
-    let within = if file.get("resources").is_some() {
-        "/resources"
-    } else {
-        ""
-    };
-    let list = format!("{within}/{}", key.kind.plural());
-    let Value::List(items) = &file.at(&list)?.value else {
-        return None;
-    };
-    let at = items.iter().position(|item| {
-        let text = |field| item.get(field).and_then(Node::as_str);
-        let is_within = key.kind == resource::Kind::Namespace
-            || text("namespace").unwrap_or("default") == key.namespace;
-        is_within && text("name") == Some(&key.name)
-    })?;
-    Some(format!("{list}/{at}"))
-}
-
-fn check_bundle(
+fn check_config(
     program: Builder,
     file: &Path,
-    tree: Node,
+    bytes: &[u8],
     environment: &Environment,
-    warnings: &mut Warnings,
-) -> Result<DGate, StartError> {
-    let (tree, files) = config::bundle(file, tree, environment)?;
-    let (mut tree, files) = with_bundled_modules(tree, files)?;
-    let name = file.display().to_string();
-    for (pointer, detail) in without_sensitive(&mut tree) {
-        warnings.push(tree.diagnose(&pointer, detail).render(&name));
+) -> Result<Warnings, StartError> {
+    let places = config::tree_of(file, bytes)?;
+    let mut loaded = config::check(file, places.clone(), environment)?;
+    let plugins = program.all_plugins();
+    (loaded.config).type_variables(loaded.resources.as_mut(), &plugins);
+    let warning =
+        |pointer: &str, detail: &str| places.diagnose(pointer, format!("warning: {detail}"));
+    let unknown = std::mem::take(&mut loaded.config.variables.warnings);
+    let mut found: Vec<_> = unknown
+        .iter()
+        .map(|one| warning(&one.pointer, &one.detail))
+        .collect();
+    let cautions = loaded.config.cautions();
+    found.extend(
+        cautions
+            .iter()
+            .map(|one| warning(&one.pointer, &one.detail)),
+    );
+    found.extend(public::of_config(
+        &loaded.config,
+        &places,
+        loaded.resources.as_ref(),
+    ));
+    // With a `storage`, the result would depend on the directory in which the gateway starts.
+    if loaded.config.storage.is_none() {
+        let unused = unused_storage(&loaded.config, &loaded.base_dir);
+        found.extend(unused.map(|why| Diagnostic::new("", Span::NONE, format!("warning: {why}"))));
     }
-    let risky = public::of_bundle(&tree);
-    warnings.extend(risky.iter().map(|place| place.render(&name)));
-    let gateway = program.build_now()?;
-    let declared = Declared {
-        bundle: &tree,
-        files: &files,
-        source: Some(file),
-        prefix: "",
-    };
-    let applied = apply_bundle(gateway.control(), &declared);
-    #[cfg(feature = "js")]
-    let applied = applied.map_err(|error| super::bundler::relocate(error, &tree, &files));
-    applied?;
-    Ok(gateway)
+    if let crate::config::Limit::Of(address) = loaded.config.admin.listen {
+        let config = loaded.config.admin.clone();
+        Admin::configured(address, config, &loaded.base_dir, Some(file)).check()?;
+    }
+    default_certificate(&loaded.config, &loaded.base_dir, Some(file))?;
+    crate::acme::Settings::read(&loaded.config, &loaded.base_dir, Some(file))?;
+    // The `OTEL_*` variables here may not be those of the gateway.
+    #[cfg(feature = "telemetry")]
+    crate::telemetry::Settings::read(
+        &loaded.config,
+        &loaded.base_dir,
+        Some(file),
+        &config::Environment::default(),
+    )?;
+    // Compiles everything like `serve`, but without listeners, storage and cluster.
+    (loaded.config.storage, loaded.config.cluster) = (None, None);
+    let gateway = program.loaded(loaded).build_now()?;
+    found.extend(snapshot_warnings(&gateway, &places));
+    let name = file.display().to_string();
+    Ok(found.iter().map(|warning| warning.render(&name)).collect())
 }
 
-/// Bundles modules like `dgate apply`. Those of a configuration file stay as they are, because `dgate serve` reads it.
-#[cfg(feature = "js")]
-fn with_bundled_modules(mut tree: Node, mut files: Files) -> Result<(Node, Files), ConfigError> {
-    let bundled = super::bundler::bundle_resources(&mut tree, &mut files, &|_, _| false);
-    bundled.map_err(|problems| ConfigError::of(None, problems))?;
-    Ok((tree, files))
+/// The warnings of the compiler, with their positions in a configuration file or a bundle.
+fn snapshot_warnings(gateway: &DGate, file: &Node) -> Vec<Diagnostic> {
+    let (snapshot, pointers) = (gateway.control().snapshot().load(), pointers(file));
+    let placed = snapshot.warnings().map(|warning| {
+        let text = format!("warning: {}: {}", warning.key, warning.detail);
+        // Among several bundles, only the position of the resource tells the file.
+        let whole = || file.get("version").is_none().then(String::new);
+        let field = snapshot.pointer_of(warning).or_else(whole);
+        match field.zip(pointers.get(&warning.key)) {
+            Some((field, resource)) => file.diagnose(&format!("{resource}{field}"), text),
+            None => Diagnostic::new("", Span::NONE, text),
+        }
+    });
+    placed.collect()
 }
 
-#[cfg(not(feature = "js"))]
-fn with_bundled_modules(tree: Node, files: Files) -> Result<(Node, Files), ConfigError> {
-    Ok((tree, files))
-}
-
-/// Exports contain no sensitive fields, and `apply` keeps the stored ones, so their absence is not an error. This
-/// replaces or removes fields that cannot be checked without them, and returns warnings.
-fn without_sensitive(bundle: &mut Node) -> Vec<(String, &'static str)> {
-    let mut found = Vec::new();
-    for (kind, within, public, field, detail) in [
-        (
-            "secrets",
-            None,
-            None,
-            "data",
-            "warning: no `data`: it must already be stored",
-        ),
-        (
-            "domains",
-            None,
-            Some("cert"),
-            "key",
-            "warning: `cert` without `key` is not checked: the key must already be stored",
-        ),
-        (
-            "services",
-            Some("tls"),
-            Some("client_cert"),
-            "client_key",
-            "warning: `client_cert` without `client_key` is not checked: the key must already be stored",
-        ),
-    ] {
-        let Some(Value::List(items)) = value_of(bundle, kind) else {
+/// The JSON pointers of the resources in a configuration file or a bundle.
+fn pointers(file: &Node) -> HashMap<Key, String> {
+    let mut pointers = HashMap::from([(Key::globals(), "/proxy".to_owned())]);
+    let within = file.get("resources").map_or("", |_| "/resources");
+    for kind in Kind::ALL {
+        let list = format!("{within}/{}", kind.plural());
+        let Some(Value::List(items)) = file.at(&list).map(|list| &list.value) else {
             continue;
         };
-        for (at, item) in items.iter_mut().enumerate() {
-            let fields = match within {
-                Some(within) => value_of(item, within),
-                None => Some(&mut item.value),
-            };
-            let Some(Value::Map(fields)) = fields else {
-                continue;
-            };
-            let has = |name: &str| fields.iter().any(|(key, _)| key.text == name);
-            if has(field) || public.is_some_and(|public| !has(public)) {
-                continue;
-            }
-            match public {
-                Some(public) => fields.retain(|(key, _)| key.text != public),
-                None => fields.push((
-                    Key {
-                        text: field.to_owned(),
-                        span: Span::NONE,
-                    },
-                    // A long value, because its use is unknown and may have a minimum length.
-                    Node::new(Value::String("0".repeat(64))),
-                )),
-            }
-            found.push((format!("/{kind}/{at}"), detail));
-        }
+        let keys = items.iter().map(|item| key_of(kind, item, None));
+        pointers.extend(
+            keys.enumerate()
+                .filter_map(|(at, key)| Some((key?, format!("{list}/{at}")))),
+        );
     }
-    found
-}
-
-fn value_of<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Value> {
-    let Value::Map(entries) = &mut node.value else {
-        return None;
-    };
-    let found = entries.iter_mut().find(|(key, _)| key.text == name)?;
-    Some(&mut found.1.value)
+    pointers
 }
 
 #[cfg(not(feature = "js"))]

@@ -33,13 +33,6 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// Counts the modules of these resources as stored.
-    pub(super) fn declare(&self, resources: &Node) {
-        let declared = bundler::modules(resources).into_iter();
-        let mut known = self.known.borrow_mut();
-        known.extend(declared.map(|key| (key, true)));
-    }
-
     /// Bundles the modules with a `source_file`.
     pub(super) fn bundle_all(
         &self,

@@ -19,15 +19,14 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 
-use super::Config;
-use super::environment::Environment;
+use super::environment::{Environment, Substituted};
 use super::files::{self, Files};
-use super::overrides;
 use super::redact::redact;
+use super::{Config, Variables, numbers, overrides};
 use crate::input::diagnostic::{Diagnostic, MAX_REPORTED, Span, more};
 use crate::input::text;
 use crate::input::validate::nearest;
-use crate::input::{Format, Node, Value, parse};
+use crate::input::{Format, Node, Value, is_extension, parse, schema_of};
 
 /// The file names in the working directory, in the order of the search.
 const NAMES: [&str; 4] = ["dgate.yaml", "dgate.yml", "dgate.json", "dgate.toml"];
@@ -273,23 +272,54 @@ pub fn bundle(
     mut tree: Node,
     env: &Environment,
 ) -> Result<(Node, Files), ConfigError> {
-    let mut errors = env.substitute(&mut tree);
-    let (files, found) = files::inline(&mut tree, &base_dir(path));
-    add_new(&mut errors, found);
-    if errors.is_empty() {
-        Ok((tree, files))
-    } else {
-        Err(ConfigError::invalid(Some(path), errors))
+    let (files, _) = resolve(path, &mut tree, env, true)?;
+    Ok((tree, files))
+}
+
+/// Like [`bundle`]. File references are replaced only with `names_files`.
+pub(crate) fn resolve(
+    path: &Path,
+    tree: &mut Node,
+    env: &Environment,
+    names_files: bool,
+) -> Result<(Files, Variables), ConfigError> {
+    let (found, in_plugins) = substitute(tree, env);
+    let (mut errors, warnings) = (found.errors, found.warnings);
+    let inlined = names_files.then(|| files::inline(tree, &|_| base_dir(path)));
+    let (files, unread) = inlined.unwrap_or_default();
+    add_new(&mut errors, unread);
+    match errors.is_empty() {
+        true => Ok((
+            files,
+            Variables {
+                in_plugins,
+                warnings,
+            },
+        )),
+        false => Err(ConfigError::invalid(Some(path), errors)),
     }
 }
 
-/// Adds errors at positions that have none yet.
-fn add_new(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic>) {
-    for error in found {
-        if errors.iter().all(|known| known.pointer != error.pointer) {
-            errors.push(error);
-        }
+/// Removes the ignored fields of a file, and replaces its variables. Also returns what [`numbers::convert`] has left.
+fn substitute(tree: &mut Node, env: &Environment) -> (Substituted, Vec<String>) {
+    tree.retain(|name, _| !is_extension(name));
+    if let Some(resources) = tree.at_mut("/resources") {
+        resources.retain(|name, _| !is_extension(name));
     }
+    let mut found = Substituted::default();
+    env.substitute_at(tree, "", &mut found);
+    let in_plugins = numbers::convert(tree, found.alone(), &schema_of::<Config>());
+    (found, in_plugins)
+}
+
+/// Adds errors at positions that have none yet.
+pub(super) fn add_new(errors: &mut Vec<Diagnostic>, found: Vec<Diagnostic>) {
+    let mut known: BTreeSet<_> = errors.iter().map(|one| one.pointer.clone()).collect();
+    errors.extend(
+        found
+            .into_iter()
+            .filter(|one| known.insert(one.pointer.clone())),
+    );
 }
 
 /// Reads a file into a tree. The extension selects the format, and the default is YAML.
@@ -310,6 +340,15 @@ pub(crate) fn bytes_of(path: &Path) -> Result<Vec<u8>, ConfigError> {
 
 /// Parses the content of the file `path`, like [`read`].
 pub(crate) fn tree_of(path: &Path, bytes: &[u8]) -> Result<Node, ConfigError> {
+    parse_with(path, bytes, parse)
+}
+
+/// Decodes the content of the file `path`, and passes it to a parser.
+pub(super) fn parse_with<T>(
+    path: &Path,
+    bytes: &[u8],
+    parse: impl FnOnce(&str, Format) -> Result<T, Vec<Diagnostic>>,
+) -> Result<T, ConfigError> {
     let text = text::decode(bytes).map_err(|error| {
         let found = Diagnostic::new("", error.span, error.cause);
         ConfigError::invalid(Some(path), vec![found])
@@ -342,7 +381,7 @@ fn is_misspelt_bundle(tree: &Node) -> bool {
     })
 }
 
-fn base_dir(path: &Path) -> PathBuf {
+pub(super) fn base_dir(path: &Path) -> PathBuf {
     not_empty(path.parent().unwrap_or(Path::new("")))
 }
 
@@ -361,9 +400,10 @@ fn finish(
     env: &Environment,
     overridable: bool,
 ) -> Result<Loaded, ConfigError> {
-    let mut hidden = BTreeSet::new();
-    env.find_file_uses(&tree, "", &mut hidden);
-    let mut unset = env.substitute(&mut tree);
+    let (found, in_plugins) = substitute(&mut tree, env);
+    let of_files = found.uses.into_iter().filter(|one| env.reads_file(one));
+    let mut hidden: BTreeSet<_> = of_files.map(|one| one.pointer).collect();
+    let (mut unset, warnings) = (found.errors, found.warnings);
     if tree.value == Value::Null {
         tree.value = Value::Map(Vec::new());
     }
@@ -387,7 +427,7 @@ fn finish(
     if let Value::Map(sections) = &mut tree.value
         && let Some((_, bundle)) = sections.iter_mut().find(|(key, _)| key.text == "resources")
     {
-        (files, unread) = files::inline(bundle, &base_dir);
+        (files, unread) = files::inline(bundle, &|_| base_dir.clone());
     }
 
     let result = Config::from_node(&tree);
@@ -401,7 +441,13 @@ fn finish(
     let resources = tree.get("resources").filter(|n| n.value != Value::Null);
     match result {
         Ok(config) if unset.is_empty() => Ok(Loaded {
-            config,
+            config: Config {
+                variables: Variables {
+                    in_plugins,
+                    warnings,
+                },
+                ..config
+            },
             resources: resources.cloned(),
             files,
             source: source.map(Path::to_owned),
@@ -438,7 +484,7 @@ fn finish(
 }
 
 /// Whether `pointer` equals `above` or is below it.
-fn is_below(pointer: &str, above: &str) -> bool {
+pub(super) fn is_below(pointer: &str, above: &str) -> bool {
     pointer
         .strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

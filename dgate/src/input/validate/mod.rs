@@ -28,6 +28,7 @@
 //! `oneOf` may match.
 
 use std::any::TypeId;
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
@@ -41,10 +42,12 @@ use super::tree::{Key, Node, Value};
 
 mod choice;
 mod keywords;
+mod lenient;
 mod words;
 
 pub(crate) use keywords::{NAME, is_name};
 use keywords::{count, equals, has_type, matches, number, string};
+pub(crate) use lenient::{drop_nulls, prefers};
 pub(crate) use words::{TIME_FORMAT, nearest, parse_time};
 use words::{describe, literals, name_list, unknown_value};
 
@@ -74,7 +77,7 @@ pub(crate) fn validate_hiding(
     errors
 }
 
-/// Validates `node` against the schema of `T` and deserializes it.
+/// Validates `node` against the schema of `T` and deserializes it. Null in an optional field counts as left out.
 ///
 /// # Errors
 /// All errors of [`validate`]. An error that only serde detects refers to the root.
@@ -92,7 +95,11 @@ pub fn typed_at<T: DeserializeOwned + JsonSchema + 'static>(
     node: &Node,
     prefix: &str,
 ) -> Result<T, Vec<Diagnostic>> {
-    let errors = validate_at(node, &schema_of::<T>(), prefix);
+    let (schema, mut node) = (schema_of::<T>(), Cow::Borrowed(node));
+    if lenient::has_null(&node) {
+        drop_nulls(node.to_mut(), &schema);
+    }
+    let errors = validate_at(&node, &schema, prefix);
     if !errors.is_empty() {
         return Err(errors);
     }

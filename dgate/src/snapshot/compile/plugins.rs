@@ -225,13 +225,14 @@ impl Run<'_> {
             return None;
         };
         let pointer = join(&pointer, "config");
-        let node = Node::from_json(&usage.config);
+        let mut node = Node::from_json(&usage.config);
+        crate::input::drop_nulls(&mut node, entry.schema());
         let errors = validate_hiding(&node, entry.schema(), &pointer, &revealed.hidden);
         if errors.is_empty() {
             let mut setup = setup.for_instance(entry.name(), &self.compiler.plugin_host);
             setup.quota = self.compiler.quota.clone();
             setup.handover = handover.clone();
-            let plugged = entry.plug(usage.config.clone(), &setup);
+            let plugged = entry.plug(node.to_json(), &setup);
             let declared = Arc::new(setup.take_declarations());
             return match plugged {
                 Ok(plugged) => Some(KeptPlugin {

@@ -1,4 +1,4 @@
-//! Parses YAML to a [`Node`] tree: one document with the core schema of YAML 1.2, anchors, aliases and merge keys
+//! Parses YAML to a [`Node`] tree, with the core schema of YAML 1.2, anchors, aliases and merge keys
 //! (`<<`). The expansion of aliases is limited.
 
 use std::borrow::Cow;
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 
 use super::diagnostic::{Diagnostic, Span, join};
-use super::tree::{Key, MAX_DEPTH, Node, Value, duplicate, too_deep};
+use super::tree::{Key, MAX_DEPTH, Node, Sink, Value, duplicate, is_streamed, too_deep};
 
 /// Maximum amount of data that the aliases of a document may copy: the bytes of all strings, plus [`NODE_WEIGHT`] per
 /// node. More than any real bundle needs, but harmless for the machine.
@@ -16,29 +16,38 @@ const MAX_ALIASED: usize = 16 * 1024 * 1024;
 /// The size of a node for [`MAX_ALIASED`], without its text.
 const NODE_WEIGHT: usize = 64;
 
+/// A file of the command line may also copy this many bytes for each of its own: thousands of routes can share a list.
+const ALIASED_PER_BYTE: usize = 32;
+
 /// Parses a YAML text, see [`super::parse`].
 pub(crate) fn parse(text: &str) -> Result<Node, Vec<Diagnostic>> {
-    let mut build = TreeBuilder::default();
-    if let Err(fatal) = build.read(text) {
-        build.errors.push(fatal);
-    }
-    if build.errors.is_empty() {
-        Ok(build.root.unwrap_or(Node {
-            span: Span::new(1, 1),
-            value: Value::Null,
-        }))
-    } else {
-        Err(build.errors)
-    }
+    let only = TreeBuilder::default().build(text)?.pop();
+    Ok(only.unwrap_or(Node {
+        span: Span::new(1, 1),
+        value: Value::Null,
+    }))
 }
 
-/// The unfinished tree. Errors are collected if parsing can continue after them.
+/// Parses all documents of a YAML text, see [`super::parse_all`].
+#[cfg(feature = "cli")]
+pub(super) fn parse_all(text: &str, sink: Sink<'_>) -> Result<Vec<Node>, Vec<Diagnostic>> {
+    let build = TreeBuilder {
+        sink: Some(sink),
+        ..TreeBuilder::default()
+    };
+    build.build(text)
+}
+
+/// The unfinished trees. Errors are collected if parsing can continue after them.
 #[derive(Default)]
-struct TreeBuilder {
-    root: Option<Node>,
+struct TreeBuilder<'s> {
+    roots: Vec<Node>,
+    /// Without it, the text can have only one document.
+    sink: Option<Sink<'s>>,
     open: Vec<Open>,
     anchors: HashMap<usize, Anchored>,
     aliased: usize,
+    max_aliased: usize,
     errors: Vec<Diagnostic>,
 }
 
@@ -46,6 +55,8 @@ struct TreeBuilder {
 struct Open {
     node: Node,
     anchor: usize,
+    /// Whether its items go to the sink.
+    is_streamed: bool,
     /// Number of levels below this one.
     depth: usize,
     /// The key of a map that waits for its value.
@@ -64,7 +75,19 @@ struct Anchored {
     weight: usize,
 }
 
-impl TreeBuilder {
+impl TreeBuilder<'_> {
+    fn build(mut self, text: &str) -> Result<Vec<Node>, Vec<Diagnostic>> {
+        let own = self.sink.as_ref().map_or(0, |_| text.len());
+        self.max_aliased = MAX_ALIASED + own * ALIASED_PER_BYTE;
+        if let Err(fatal) = self.read(text) {
+            self.errors.push(fatal);
+        }
+        match self.errors.is_empty() {
+            true => Ok(self.roots),
+            false => Err(self.errors),
+        }
+    }
+
     /// Reads a text to its end, or to an error after which parsing cannot continue.
     fn read(&mut self, text: &str) -> Result<(), Diagnostic> {
         let span_of = |at: &Marker| Span::new(at.line().max(1), at.col() + 1);
@@ -77,7 +100,7 @@ impl TreeBuilder {
             })?;
             let span = span_of(&range.start);
             match event {
-                Event::DocumentStart(_) if has_document => {
+                Event::DocumentStart(_) if has_document && self.sink.is_none() => {
                     let detail =
                         "the file has more than one YAML document, but only one is supported";
                     return Err(Diagnostic::new("", span, detail));
@@ -101,9 +124,16 @@ impl TreeBuilder {
             return Err(too_deep(span));
         }
         self.no_key_due(span)?;
+        // An alias needs the whole value of its anchor.
+        let is_streamed = self.sink.is_some()
+            && self.open.len() <= 2
+            && anchor == 0
+            && self.open.iter().all(|above| above.anchor == 0)
+            && is_streamed(&self.pointer());
         self.open.push(Open {
             node: Node { span, value },
             anchor,
+            is_streamed,
             depth: 0,
             key: None,
             merge: false,
@@ -120,6 +150,11 @@ impl TreeBuilder {
         for source in std::mem::take(&mut done.merged) {
             self.merge(&mut done, source);
         }
+        match &mut done.node.value {
+            Value::List(items) => items.shrink_to_fit(),
+            Value::Map(entries) => entries.shrink_to_fit(),
+            _ => {}
+        }
         self.add(done.node, done.anchor, done.depth + 1)
     }
 
@@ -132,8 +167,8 @@ impl TreeBuilder {
             ));
         };
         self.aliased += anchored.weight;
-        if self.aliased > MAX_ALIASED {
-            let detail = format!("aliases expand to more than {} MiB", MAX_ALIASED >> 20);
+        if self.aliased > self.max_aliased {
+            let detail = format!("aliases expand to more than {} MiB", self.max_aliased >> 20);
             return Err(Diagnostic::new("", span, detail));
         }
         if self.open.len() + anchored.depth > MAX_DEPTH {
@@ -185,12 +220,15 @@ impl TreeBuilder {
         self.no_key_due(node.span)?;
         self.remember(&node, anchor, depth);
         let Some(above) = self.open.last_mut() else {
-            self.root = Some(node);
+            self.roots.push(node);
             return Ok(());
         };
         above.depth = above.depth.max(depth);
         match (&mut above.node.value, above.key.take()) {
-            (Value::List(items), _) => items.push(node),
+            (Value::List(items), _) => match &mut self.sink {
+                Some(sink) if above.is_streamed => sink(node),
+                _ => items.push(node),
+            },
             (Value::Map(_), Some(_)) if std::mem::take(&mut above.merge) => above.merged.push(node),
             (Value::Map(entries), Some(key)) => match above.seen.get(&key.text) {
                 Some(first) => {
@@ -312,7 +350,7 @@ fn resolve(text: &str, plain: bool, tag: Option<&Tag>) -> Result<Value, String> 
 }
 
 /// The value of a plain scalar in the core schema.
-fn core(text: &str) -> Result<Value, String> {
+pub(crate) fn core(text: &str) -> Result<Value, String> {
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "true" | "True" | "TRUE" => Value::Bool(true),
@@ -369,191 +407,4 @@ fn number(text: &str) -> Option<Value> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::{Value as Json, json};
-
-    fn read(text: &str) -> Json {
-        parse(text)
-            .unwrap_or_else(|errors| panic!("{text}: {errors:?}"))
-            .to_json()
-    }
-
-    #[test]
-    fn parses_scalars_with_the_core_schema() {
-        for (text, value) in [
-            ("null", json!(null)),
-            ("~", json!(null)),
-            ("", json!(null)),
-            ("true", json!(true)),
-            ("FALSE", json!(false)),
-            ("yes", json!("yes")),
-            ("off", json!("off")),
-            ("12", json!(12)),
-            ("-7", json!(-7)),
-            ("+7", json!(7)),
-            ("007", json!(7)),
-            ("0o17", json!(15)),
-            ("0xff", json!(255)),
-            ("0x+f", json!("0x+f")),
-            ("0xg", json!("0xg")),
-            ("18446744073709551615", json!(u64::MAX)),
-            ("1.5", json!(1.5)),
-            (".5", json!(0.5)),
-            ("1.", json!(1.0)),
-            ("-1e3", json!(-1000.0)),
-            ("1e", json!("1e")),
-            (".", json!(".")),
-            ("1_000", json!("1_000")),
-            ("'12'", json!("12")),
-            ("\"a\\tb\"", json!("a\tb")),
-            ("!!str 12", json!("12")),
-            ("! 12", json!("12")),
-            ("!!int 12", json!(12)),
-            ("!!float 12", json!(12)),
-            ("10s", json!("10s")),
-            ("127.0.0.1:80", json!("127.0.0.1:80")),
-            ("inf", json!("inf")),
-            ("nan", json!("nan")),
-            ("|\n  a\n  b\n", json!("a\nb\n")),
-        ] {
-            assert_eq!(read(&format!("x: {text}"))["x"], value, "{text}");
-        }
-        assert_eq!(read(""), json!(null));
-        assert_eq!(read("# only a comment\n"), json!(null));
-        assert_eq!(read("---\na: 1\n...\n"), json!({"a": 1}));
-        assert_eq!(read("1: a\ntrue: b\n"), json!({"1": "a", "true": "b"}));
-    }
-
-    #[test]
-    fn records_positions() {
-        let tree = parse("version: 1\nproxy:\n  listen: [a, é, \"b\"]\n  tls:\n    x: |\n      text\nlog: { level: info }\nlist:\n- a: 1\n-\n  - 2\n").unwrap();
-        for (pointer, value, key) in [
-            ("/version", (1, 10), (1, 1)),
-            ("/proxy", (3, 3), (2, 1)),
-            ("/proxy/listen", (3, 11), (3, 3)),
-            ("/proxy/tls/x", (6, 7), (5, 5)), // the start of the block's text, not its `|`,
-            ("/log", (7, 6), (7, 1)),
-            ("/log/level", (7, 15), (7, 8)),
-            ("/list", (9, 3), (8, 1)),
-            ("/list/0/a", (9, 6), (9, 3)),
-        ] {
-            assert_eq!(
-                tree.at(pointer).unwrap().span,
-                Span::new(value.0, value.1),
-                "{pointer}"
-            );
-            let (above, name) = pointer.rsplit_once('/').unwrap();
-            let (found, _) = tree.at(above).unwrap().entry(name).unwrap();
-            assert_eq!(found.span, Span::new(key.0, key.1), "key of {pointer}");
-        }
-        assert_eq!(tree.at("/proxy/listen/2").unwrap().span, Span::new(3, 18));
-        assert_eq!(tree.at("/list/0").unwrap().span, Span::new(9, 3));
-        assert_eq!(tree.at("/list/1/0").unwrap().span, Span::new(11, 5));
-    }
-
-    #[test]
-    fn expands_aliases_and_merge_keys() {
-        for (text, value) in [
-            ("a: &x [1]\nb: *x\n", json!({"a": [1], "b": [1]})),
-            ("a: &x s\nb: { *x : 1 }\n", json!({"a": "s", "b": {"s": 1}})),
-            ("&k a: 1\nb: *k\n", json!({"a": 1, "b": "a"})),
-            (
-                "a: &x { p: 1, q: 2 }\nb: { <<: *x, q: 3 }\n",
-                json!({"a": {"p": 1, "q": 2}, "b": {"p": 1, "q": 3}}),
-            ),
-            (
-                "b:\n  q: 3\n  <<: [{ q: 4, r: 5 }, { r: 6, s: 7 }]\n",
-                json!({"b": {"q": 3, "r": 5, "s": 7}}),
-            ),
-            ("b: { '<<': 1 }\n", json!({"b": {"<<": 1}})),
-            ("a: &x 1\nb: &x 2\nc: *x\n", json!({"a": 1, "b": 2, "c": 2})),
-            ("a: &x\nb: *x\n", json!({"a": null, "b": null})),
-        ] {
-            assert_eq!(read(text), value, "{text}");
-        }
-    }
-
-    #[test]
-    fn errors_have_positions() {
-        let deep = format!("{}{}", "[".repeat(65), "]".repeat(65));
-        for (text, place, part) in [
-            (
-                "a: 1\nb: 2\na: 3\n",
-                (3, 1),
-                "duplicate key `a`, first given at 1:1",
-            ),
-            ("a: { b: 1, b: 2 }\n", (1, 12), "duplicate key `b`"),
-            ("a: 1\n---\nb: 2\n", (2, 1), "more than one YAML document"),
-            ("a: .nan\n", (1, 4), "finite"),
-            ("a: 1e999\n", (1, 4), "finite"),
-            ("a: !env X\n", (1, 4), "unknown tag `!env`"),
-            (
-                "a: !!int x\n",
-                (1, 4),
-                "invalid value `x` for the tag `!!int`",
-            ),
-            ("a: &x [*x]\n", (1, 8), "an alias inside"),
-            ("a: *nope\n", (1, 4), "unknown anchor"),
-            ("? [1]\n: 2\n", (1, 3), "a key must be text"),
-            ("a: { <<: 1 }\n", (1, 10), "a map or a list of maps"),
-            (deep.as_str(), (1, 65), "nested deeper than 64"),
-            ("a: \"x\n", (1, 4), "invalid YAML"),
-        ] {
-            let errors = parse(text).expect_err(text);
-            assert!(errors[0].detail.contains(part), "{text} {errors:?}");
-            if !text.starts_with("a: !") && part != "invalid YAML" {
-                assert_eq!(
-                    errors[0].span,
-                    Some(Span::new(place.0, place.1)),
-                    "{text} {errors:?}"
-                );
-            }
-        }
-        let errors = parse("a: 1\na: 2\nb: { c: .inf }\nb: 1\n").unwrap_err();
-        let pointers: Vec<_> = errors.iter().map(|e| e.pointer.as_str()).collect();
-        assert_eq!(pointers, ["/a", "/b/c", "/b"]);
-    }
-
-    #[test]
-    fn hostile_texts_end_quickly() {
-        let mut lol = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
-        for i in 1..12 {
-            let alias = format!("*a{}", i - 1);
-            lol += &format!("a{i}: &a{i} [{}]\n", vec![alias; 10].join(","));
-        }
-        let errors = parse(&lol).unwrap_err();
-        assert!(
-            errors[0]
-                .detail
-                .contains("aliases expand to more than 16 MiB"),
-            "{errors:?}"
-        );
-
-        let text = format!(
-            "a: &a {}\nb: [{}]\n",
-            "x".repeat(1 << 20),
-            vec!["*a"; 100].join(",")
-        );
-        assert!(parse(&text).is_err());
-
-        // Nesting through aliases also counts.
-        let mut nested = "a0: &a0 [x]\n".to_owned();
-        for i in 1..40 {
-            nested += &format!("a{i}: &a{i} [[*a{}]]\n", i - 1);
-        }
-        assert!(
-            parse(&nested).unwrap_err()[0]
-                .detail
-                .contains("nested deeper")
-        );
-
-        assert!(parse(&"[".repeat(200_000)).is_err());
-        assert!(parse(&"- ".repeat(200_000)).is_err());
-        assert!(parse(&"{a: ".repeat(200_000)).is_err());
-        let many = (0..20_000)
-            .map(|i| format!("k{i}: 1\n"))
-            .collect::<String>();
-        assert!(parse(&many).is_ok());
-    }
-}
+mod tests;

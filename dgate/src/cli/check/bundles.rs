@@ -1,0 +1,91 @@
+//! Checks bundles together, as `dgate apply` would send them to an empty gateway.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::{Warnings, public, snapshot_warnings};
+use crate::config::joined::{Joined, Reader, Unset};
+use crate::config::{ConfigError, Diagnostic};
+use crate::control::{ChangeSet, Options};
+use crate::gateway::{DGate, StartError};
+use crate::resource::{Bundle, Kind, Spec, read_bundle};
+use crate::start::Builder;
+
+/// Number of documents in one change. All together would need too much memory.
+const BATCH: usize = 1000;
+
+/// Checks what a reader has collected.
+pub(super) fn check(program: Builder, reader: Reader<'_>) -> Result<Warnings, Vec<StartError>> {
+    let read = reader.finish(Unset::Omit);
+    let joined = read.map_err(|all| all.into_iter().map(Into::into).collect::<Vec<_>>())?;
+    check_joined(program, joined).map_err(|error| vec![error])
+}
+
+fn check_joined(program: Builder, mut joined: Joined) -> Result<Warnings, StartError> {
+    #[cfg(feature = "js")]
+    crate::cli::bundler::bundle_resources(&mut joined.bundle, &mut joined.files, &|_, _| false)
+        .map_err(|problems| ConfigError::of(None, problems))?;
+    let gateway = program.build_now()?;
+    let plugins = gateway.control().registry();
+    let schema_of = |name: &str| plugins.get(name).map(|plugin| plugin.schema());
+    joined.variables.type_in(&mut joined.bundle, &schema_of);
+    joined.stand_in_for_absent();
+    let errors = apply(&gateway, &joined);
+    if !errors.is_empty() {
+        let problems = errors.iter().map(|error| joined.problem(error));
+        let error = ConfigError::of(None, problems.collect()).into();
+        #[cfg(feature = "js")]
+        let error = crate::cli::bundler::relocate(error, &joined.bundle, &joined.files);
+        return Err(error);
+    }
+    let mut warnings = public::of_bundle(&joined.bundle);
+    warnings.extend(snapshot_warnings(&gateway, &joined.bundle));
+    let mut lines = joined.warning_lines();
+    lines.extend(warnings.iter().map(|warning| joined.line(warning)));
+    Ok(lines)
+}
+
+/// Applies the resources with the first documents, and then the other documents. Returns the errors.
+fn apply(gateway: &DGate, joined: &Joined) -> Vec<Diagnostic> {
+    let commit = |batch: Bundle| {
+        let applied = gateway
+            .control()
+            .apply(ChangeSet::bundle(batch), &Options::default());
+        applied.err().map(|rejection| rejection.into_diagnostics())
+    };
+    let (mut batch, mut errors) = match read_bundle(&joined.bundle) {
+        Ok(resources) => (resources, Vec::new()),
+        Err(errors) => (Vec::new(), errors),
+    };
+    let mut seen = HashMap::new();
+    for (at, document) in joined.documents.iter().enumerate() {
+        let (node, pointer) = (document.unpack(), format!("/documents/{at}"));
+        match Spec::read(Kind::Document, &node, &pointer) {
+            Ok(spec) => match seen.entry(spec.key().path()) {
+                Entry::Vacant(place) => {
+                    place.insert(at);
+                    batch.push((spec, pointer));
+                }
+                Entry::Occupied(first) => {
+                    let detail = format!(
+                        "{} appears twice in the bundle, first at /documents/{}",
+                        spec.key(),
+                        first.get()
+                    );
+                    errors.push(Diagnostic::new(pointer, node.span, detail));
+                }
+            },
+            Err(found) => errors.extend(found),
+        }
+        if (at + 1).is_multiple_of(BATCH) {
+            let full = std::mem::take(&mut batch);
+            if errors.is_empty() {
+                errors = commit(full).unwrap_or_default();
+            }
+        }
+    }
+    match errors.is_empty() {
+        true => commit(batch).unwrap_or_default(),
+        false => errors,
+    }
+}

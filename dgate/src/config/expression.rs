@@ -1,0 +1,153 @@
+//! The syntax of variables in a text, which is that of docker compose: `${NAME}`, `${NAME:-default}`, `${NAME:?error}`
+//! and `${NAME:+text}`, the last three also without the colon and with further variables inside. `$${` stands for `${`.
+
+/// Maximum number of variables inside each other.
+const MAX_NESTING: usize = 16;
+
+/// Returns the value of a variable.
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Result<Option<String>, String>;
+
+/// What the expansion of a text has met.
+#[derive(Debug, Default)]
+pub(super) struct Expansion {
+    /// The names and values of the variables that were read.
+    pub(super) values: Vec<(String, String)>,
+    /// The first variable that should have a value, and is not set or empty.
+    pub(super) missing: Option<String>,
+    /// The warning about the first `${` that starts no known form, and stays in the text.
+    pub(super) unknown: Option<String>,
+}
+
+/// One `${…}` in a known form.
+struct Expression<'a> {
+    name: &'a str,
+    /// `-`, `?` or `+`, with the text after it.
+    operator: Option<(char, &'a str)>,
+    /// Whether an empty variable counts as not set.
+    has_colon: bool,
+}
+
+impl<'a> Expression<'a> {
+    /// Parses the expression at the start of a text. Also returns the text after it.
+    fn parse(text: &'a str) -> Option<(Self, &'a str)> {
+        let (name, rest) = split_name(text.strip_prefix("${")?);
+        if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
+            return None;
+        }
+        let has_colon = rest.starts_with(':');
+        let mut chars = rest[usize::from(has_colon)..].chars();
+        let (operator, after) = match chars.next()? {
+            '}' if !has_colon => (None, chars.as_str()),
+            // `${i+1}` and `${user?.name}` are JavaScript.
+            _ if !has_colon && name.contains(|c: char| c.is_ascii_lowercase()) => return None,
+            sign @ ('-' | '?' | '+') => {
+                let (word, after) = until_closed(chars.as_str())?;
+                (Some((sign, word)), after)
+            }
+            _ => return None,
+        };
+        let expression = Self {
+            name,
+            operator,
+            has_colon,
+        };
+        Some((expression, after))
+    }
+}
+
+/// Splits a text after the characters that a name can have.
+pub(super) fn split_name(text: &str) -> (&str, &str) {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Splits a text at the first `}` that belongs to no `${` in it.
+fn until_closed(text: &str) -> Option<(&str, &str)> {
+    let mut depth = 0;
+    for (at, brace) in text.match_indices(['{', '}']) {
+        match brace {
+            "}" if depth == 0 => return Some((&text[..at], &text[at + 1..])),
+            "}" => depth -= 1,
+            _ if !text[..at].ends_with('$') => {}
+            _ if depth == MAX_NESTING => return None,
+            _ => depth += 1,
+        }
+    }
+    None
+}
+
+/// Whether a text is one expression and nothing else.
+pub(super) fn is_one(text: &str) -> bool {
+    Expression::parse(text).is_some_and(|(_, after)| after.is_empty())
+}
+
+impl Expansion {
+    /// Replaces the variables of a text. Their values are not expanded again, and an unused default is not evaluated.
+    ///
+    /// # Errors
+    /// The message about a variable that is required or unreadable.
+    pub(super) fn expand(&mut self, text: &str, lookup: Lookup<'_>) -> Result<String, String> {
+        let mut expanded = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some(dollar) = rest.find('$') {
+            expanded.push_str(&rest[..dollar]);
+            rest = &rest[dollar..];
+            if let Some(after) = rest.strip_prefix("$${") {
+                expanded.push_str("${");
+                rest = after;
+            } else if let Some((expression, after)) = Expression::parse(rest) {
+                expanded += &self.evaluate(&expression, lookup)?;
+                rest = after;
+            } else {
+                // The gateway replaces `${secret:NAME}`.
+                if let Some(inner) = rest.strip_prefix("${")
+                    && !inner.starts_with("secret:")
+                {
+                    self.unknown.get_or_insert_with(|| unknown_form(inner));
+                }
+                expanded.push('$');
+                rest = &rest[1..];
+            }
+        }
+        Ok(expanded + rest)
+    }
+
+    fn evaluate(&mut self, of: &Expression<'_>, lookup: Lookup<'_>) -> Result<String, String> {
+        let (name, found) = (of.name, lookup(of.name)?);
+        let state = found.as_ref().map_or("not set", |_| "empty");
+        let value = found.clone().unwrap_or_default();
+        if value.is_empty() && matches!(of.operator, None | Some(('?', _))) {
+            self.missing.get_or_insert_with(|| name.to_owned());
+        }
+        let is_set = found.is_some() && !(of.has_colon && value.is_empty());
+        self.values.push((name.to_owned(), value.clone()));
+        match (of.operator, is_set) {
+            (Some(('+', word)), true) | (Some(('-', word)), false) => self.expand(word, lookup),
+            (Some(('+', _)), false) => Ok(String::new()),
+            (_, true) => Ok(value),
+            (Some((_, "")), false) => Err(format!("the environment variable `{name}` is {state}")),
+            (Some((_, message)), false) => Err(format!(
+                "the environment variable `{name}` is {state}: {}",
+                self.expand(message, lookup).as_deref().unwrap_or(message)
+            )),
+            (None, false) => Err(format!(
+                "the environment variable `{name}` is not set; `${{{name}:-…}}` would give a default, \
+                 `$${{{name}}}` the text itself"
+            )),
+        }
+    }
+}
+
+/// The warning about the text after a `${`. It quotes only the start, because the rest may be a password.
+fn unknown_form(inner: &str) -> String {
+    let (name, rest) = split_name(inner);
+    let signs: String = rest
+        .chars()
+        .take(2)
+        .take_while(char::is_ascii_punctuation)
+        .collect();
+    format!(
+        "`${{{name:.64}{signs}…` is not a variable and stays as text: write `${{NAME}}`, `${{NAME:-default}}`, \
+         `${{NAME:?error}}` or `${{NAME:+text}}`, or `$${{` for the text `${{`"
+    )
+}

@@ -1,0 +1,108 @@
+//! Finds the YAML files in a folder and below it.
+
+use std::collections::{HashSet, VecDeque};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::super::load::ConfigError;
+use crate::input::Format;
+
+/// Maximum number of files and folders that are looked at. A folder with more is probably the wrong one.
+const MAX_ENTRIES: usize = 200_000;
+
+/// Replaces each folder with its YAML files, sorted by path. A folder leaves out the files that are named in `paths` or
+/// `except`, and those that it or another one has by a second name.
+///
+/// # Errors
+/// A folder cannot be read, or has no YAML file.
+pub(crate) fn with_folders(
+    paths: &[PathBuf],
+    except: &[PathBuf],
+) -> Result<Vec<PathBuf>, ConfigError> {
+    let is_folder = |path: &Path| path != Path::new("-") && path.is_dir();
+    let named = paths.iter().chain(except).filter(|path| !is_folder(path));
+    let mut seen: HashSet<_> = named.filter_map(|path| path.canonicalize().ok()).collect();
+    let mut all = Vec::new();
+    for path in paths {
+        if !is_folder(path) {
+            all.push(path.clone());
+            continue;
+        }
+        let found = files_in(path)?;
+        if found.is_empty() {
+            return Err(failed(path)(io::Error::other(
+                "the folder has no .yaml or .yml file",
+            )));
+        }
+        let start = all.len();
+        let new = found
+            .into_iter()
+            .filter(|(_, real)| seen.insert(real.clone()));
+        all.extend(new.map(|(file, _)| file));
+        all[start..].sort();
+    }
+    Ok(all)
+}
+
+/// The YAML files with their real paths. Those behind symbolic links come last, so a file is known by its own name.
+fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
+    let (mut files, mut visited, mut count) = (Vec::new(), HashSet::new(), 0);
+    let mut left = VecDeque::from([root.to_owned()]);
+    let real_root = root.canonicalize().map_err(failed(root))?;
+    while let Some(path) = left.pop_front() {
+        let is_yaml = Format::from_path(&path) == Some(Format::Yaml);
+        let real = match path.canonicalize() {
+            Ok(real) => real,
+            // Only a broken link to a YAML file may hide resources.
+            Err(error) if !is_yaml && error.kind() != io::ErrorKind::PermissionDenied => continue,
+            Err(error) => return Err(failed(&path)(error)),
+        };
+        if !real.is_dir() {
+            if is_yaml && !real.is_file() {
+                return Err(failed(&path)(io::Error::other(
+                    "not a regular file: give it by name",
+                )));
+            }
+            files.extend(is_yaml.then_some((path, real)));
+            continue;
+        }
+        // A link to a parent would bring everything beside the folder.
+        let is_parent = real != real_root && real_root.starts_with(&real);
+        if is_parent || !visited.insert(real) {
+            continue;
+        }
+        let entries = fs::read_dir(&path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let mut entries = entries.map_err(failed(&path))?;
+        count += entries.len();
+        if count > MAX_ENTRIES {
+            let cause = format!(
+                "the folder has more than {MAX_ENTRIES} files: name the one with the bundles"
+            );
+            return Err(failed(root)(io::Error::other(cause)));
+        }
+        entries.sort_by_cached_key(fs::DirEntry::file_name);
+        for entry in entries {
+            // This also leaves out `..data` of a ConfigMap, whose files have links beside it.
+            let name = entry.file_name();
+            if name.as_encoded_bytes().starts_with(b".") || name == "node_modules" {
+                continue;
+            }
+            let below = match path == Path::new(".") {
+                true => PathBuf::from(name),
+                false => path.join(name),
+            };
+            match entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
+                true => left.push_back(below),
+                false => left.push_front(below),
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> ConfigError {
+    move |source| ConfigError::Read {
+        path: path.to_owned(),
+        source,
+    }
+}

@@ -1,0 +1,188 @@
+//! Hides the values of variables in the output of `dgate diff --hide-variables`.
+//!
+//! A value is found by its field, not by its text: the old value of a variable is unknown, and a short one occurs
+//! everywhere.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde_json::Value as Json;
+
+use super::{Joined, key_of, kind_of, split_item};
+use crate::input::{join, steps};
+use crate::resource::Kind;
+
+/// Minimum length of a value that is also hidden inside other texts.
+const MIN_SEARCHED: usize = 6;
+
+/// The fields with variables.
+#[derive(Default)]
+pub(crate) struct Mask {
+    /// For the kind and path of a resource, the pointers of its fields and their texts in the file.
+    fields: HashMap<(Kind, String), Vec<(String, String)>>,
+    /// Values with their `${NAME}`, the longest first.
+    values: Vec<(String, String)>,
+}
+
+impl Mask {
+    pub(crate) fn of(joined: &Joined) -> Self {
+        let (mut mask, mut values) = (Self::default(), BTreeMap::new());
+        for one in &joined.uses {
+            values.extend(one.values.iter().map(|(name, value)| (value, name)));
+            let (item, field) = split_item(&one.pointer);
+            let (tree, pointer) = joined.tree_of(item);
+            let kind = item.split('/').nth(1).and_then(kind_of);
+            if let Some(key) = kind.and_then(|kind| key_of(kind, tree.at(pointer)?, None)) {
+                let fields = mask.fields.entry((key.kind, key.path())).or_default();
+                fields.push((field.to_owned(), one.written.clone()));
+            }
+        }
+        let values = values.into_iter().filter(|(value, _)| !value.is_empty());
+        mask.values = values
+            .map(|(value, name)| (value.clone(), format!("${{{name}}}")))
+            .collect();
+        mask.values
+            .sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+        mask
+    }
+
+    /// Hides values in a message. A quotation there may be shortened, have escapes, or be only a part of a value.
+    pub(crate) fn text(&self, text: &str) -> String {
+        let hidden = self.searched(text);
+        let quotation = |quoted: &'_ str| {
+            let start = quoted.split(['…', '\\']).next().unwrap_or_default();
+            let is_cut = start.len() < quoted.len();
+            let is_part = |value: &str| {
+                let head = &value[..value.floor_char_boundary(MIN_SEARCHED)];
+                value == quoted
+                    || start.len() >= MIN_SEARCHED && value.contains(start)
+                    || is_cut && start.contains(head)
+            };
+            let found = self.values.iter().find(|(value, _)| is_part(value));
+            found.map(|(_, name)| name.as_str())
+        };
+        let parts = hidden.split('`').enumerate();
+        let parts = parts.map(|(at, part)| quotation(part).filter(|_| at % 2 == 1).unwrap_or(part));
+        parts.collect::<Vec<_>>().join("`")
+    }
+
+    fn searched(&self, text: &str) -> String {
+        let long = self
+            .values
+            .iter()
+            .filter(|(value, _)| value.len() >= MIN_SEARCHED);
+        long.fold(text.to_owned(), |text, (value, name)| {
+            text.replace(value, name)
+        })
+    }
+
+    /// Hides values in a change with `before` and `after`.
+    pub(crate) fn change(&self, change: &mut Json) {
+        let (Some(kind), Some(key)) = (
+            change["kind"].as_str().and_then(Kind::parse),
+            change["key"].as_str(),
+        ) else {
+            return;
+        };
+        let fields = self.fields.get(&(kind, key.to_owned()));
+        let fields = fields.map(Vec::as_slice).unwrap_or_default();
+        if change["op"] == "delete" {
+            // No file tells which of its values came from variables.
+            change["key"] = self.searched(key).into();
+            change["before"] = Json::Null;
+            return;
+        }
+        let mut after = change["after"].take();
+        let mut old = Old {
+            mask: self,
+            fields: Vec::new(),
+            public: HashSet::new(),
+        };
+        for (pointer, written) in fields {
+            let new = after.pointer_mut(pointer);
+            let new = new.map(|value| std::mem::replace(value, written.as_str().into()));
+            old.fields.push((shape(pointer), written, new));
+        }
+        // The gateway may write a value in another place than the file.
+        let has_moved = old.fields.iter().any(|(.., new)| new.is_none());
+        each_scalar(&mut after, "", &mut |_, value| {
+            if let (true, Json::String(text)) = (has_moved, &mut *value) {
+                *text = self.searched(text);
+            }
+            old.public.insert(value.to_string());
+        });
+        each_scalar(&mut change["before"], "", &mut |pointer, value| {
+            old.hide(pointer, value)
+        });
+        let names: &[&str] = match kind {
+            Kind::Namespace => &["/name"],
+            Kind::Document => &["/namespace", "/collection", "/id"],
+            _ => &["/namespace", "/name"],
+        };
+        if fields
+            .iter()
+            .any(|(pointer, _)| names.contains(&pointer.as_str()))
+        {
+            let name = |pointer: &&str| {
+                after
+                    .pointer(pointer)
+                    .and_then(Json::as_str)
+                    .unwrap_or("default")
+            };
+            change["key"] = names.iter().map(name).collect::<Vec<_>>().join("/").into();
+        }
+        change["after"] = after;
+    }
+}
+
+/// What the new version of a resource tells about the values of the old one.
+struct Old<'a> {
+    mask: &'a Mask,
+    /// The shape of each field with variables, its text in the file, and its new value.
+    fields: Vec<(Vec<String>, &'a str, Option<Json>)>,
+    /// The values that the files show, as JSON.
+    public: HashSet<String>,
+}
+
+impl Old<'_> {
+    fn hide(&self, pointer: &str, value: &mut Json) {
+        let here = shape(pointer);
+        // An item may have moved in its list, or have changed between `URL` and `{url: URL}`.
+        let related = || {
+            let all = self.fields.iter();
+            all.filter(|(shape, ..)| shape.starts_with(&here) || here.starts_with(shape))
+        };
+        if let Some((_, written, _)) = related().find(|(.., new)| new.as_ref() == Some(value)) {
+            *value = (*written).into();
+        } else if self.public.contains(&value.to_string())
+            && (value.is_string() || related().next().is_none())
+        {
+            // The files show it anyway.
+        } else if let Some((_, written, _)) = related().next() {
+            *value = format!("{written} (old value)").into();
+        } else if let Json::String(text) = value {
+            *text = self.mask.searched(text);
+        }
+    }
+}
+
+/// The steps of a pointer, without the places in lists.
+fn shape(pointer: &str) -> Vec<String> {
+    steps(pointer)
+        .filter(|step| step.parse::<usize>().is_err())
+        .collect()
+}
+
+fn each_scalar(json: &mut Json, pointer: &str, visit: &mut dyn FnMut(&str, &mut Json)) {
+    match json {
+        Json::Null => {}
+        Json::Array(items) => items
+            .iter_mut()
+            .for_each(|item| each_scalar(item, pointer, visit)),
+        Json::Object(fields) => {
+            for (name, value) in fields {
+                each_scalar(value, &join(pointer, name), visit);
+            }
+        }
+        _ => visit(pointer, json),
+    }
+}

@@ -1,0 +1,282 @@
+//! Joins the files of `apply`, `diff` and `check` into one bundle.
+//!
+//! A [`Reader`] gets the overlays, and then the files. It joins their lists, applies the overlays, and only then replaces
+//! variables and file references, so a value that an overlay replaces needs neither. Every value keeps a position that
+//! tells its file (`places.rs`).
+
+mod folder;
+mod mask;
+mod overlay;
+mod packed;
+mod places;
+mod reader;
+mod sensitive;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::environment::{Environment, Use};
+use super::files::{Files, place_in};
+use super::load::Problem;
+use super::numbers::Variables;
+use crate::input::{Diagnostic, Node, Span, Value, steps};
+use crate::resource::{Key, Kind};
+use places::Places;
+
+pub(crate) use folder::with_folders;
+pub(crate) use mask::Mask;
+pub(crate) use packed::Packed;
+pub(crate) use reader::{Reader, Unset, has_bundle, has_resources, has_settings};
+
+/// The error for a `version` beside lists of resources.
+const HALF_A_CONFIGURATION: &str = "unknown field `version`: it belongs to a configuration file, where resources are \
+    under `resources`: move them there, or remove `version`";
+
+/// The resources of several files.
+pub(crate) struct Joined {
+    /// All kinds except documents.
+    pub(crate) bundle: Node,
+    /// The files of the texts in [`Self::bundle`].
+    pub(crate) files: Files,
+    pub(crate) documents: Vec<Packed>,
+    /// Its warnings include those about omitted fields.
+    pub(crate) variables: Variables,
+    places: Places,
+    uses: Vec<Use>,
+    /// The pointers of the resources whose sensitive field is omitted.
+    omitted: BTreeSet<String>,
+}
+
+impl Default for Joined {
+    fn default() -> Self {
+        Self {
+            bundle: Node::new(Value::Map(Vec::new())),
+            files: Files::new(),
+            documents: Vec::new(),
+            variables: Variables::default(),
+            places: Places::default(),
+            uses: Vec::new(),
+            omitted: BTreeSet::new(),
+        }
+    }
+}
+
+impl Joined {
+    /// The number of resources, with documents.
+    pub(crate) fn count(&self) -> usize {
+        let lists = Kind::ALL
+            .iter()
+            .map(|kind| items(&self.bundle, *kind).len());
+        lists.sum::<usize>() + self.documents.len()
+    }
+
+    /// The name of a file that is completely empty, without even a comment.
+    pub(crate) fn blank(&self) -> Option<&Path> {
+        self.places.blank()
+    }
+
+    /// The tree that has the value at `pointer`, and the pointer from there.
+    fn tree_of<'p>(&self, pointer: &'p str) -> (Cow<'_, Node>, &'p str) {
+        let (item, rest) = split_item(pointer);
+        let at = item
+            .strip_prefix("/documents/")
+            .and_then(|at| at.parse().ok());
+        match at.and_then(|at: usize| self.documents.get(at)) {
+            Some(document) => (Cow::Owned(document.unpack()), rest),
+            None => (Cow::Borrowed(&self.bundle), pointer),
+        }
+    }
+
+    /// Gives an error its file and its position there. The pointer is one into the bundle with its documents.
+    pub(crate) fn problem(&self, error: &Diagnostic) -> Problem {
+        let (tree, pointer) = self.tree_of(&error.pointer);
+        let detail = match &*error.pointer {
+            "/version" => HALF_A_CONFIGURATION.to_owned(),
+            _ => self.with_places(&error.detail),
+        };
+        let problem = |file: Option<&Path>, span, detail: &str| Problem {
+            diagnostic: Diagnostic::new(&error.pointer, span, detail),
+            variable: None,
+            file: file.map(Into::into),
+        };
+        let inner = error
+            .within
+            .as_ref()
+            .map(|inner| (inner.span, &*inner.detail));
+        if let Some((at, what)) = inner.or_else(|| within(&detail)) {
+            if let Some(file) = self.files.get(&error.pointer) {
+                return problem(Some(file), at, what);
+            }
+            if let Some(node) = tree.at(pointer)
+                && let Some((file, start)) = self.places.find(node.span)
+                && let Some(value) = node.as_str()
+                && let Some(span) = place_in(&file.text, start, value, at)
+            {
+                return problem(Some(&file.path), span, what);
+            }
+        }
+        // For an unknown field, the position of its name.
+        let key = pointer.rsplit_once('/').and_then(|(above, _)| {
+            let last = steps(pointer).last()?;
+            tree.at(above)?.entry(&last)?.0.span.known()
+        });
+        let key = key.filter(|_| detail.starts_with("unknown field "));
+        let span = error
+            .span
+            .or(key)
+            .or_else(|| tree.diagnose(pointer, "").span);
+        match span.and_then(|span| self.places.find(span)) {
+            Some((file, span)) => problem(Some(&file.path), span, &detail),
+            None => problem(None, Span::NONE, &detail),
+        }
+    }
+
+    /// Formats an error as `file:line:col: detail`. The position is omitted if it is unknown.
+    pub(crate) fn line(&self, error: &Diagnostic) -> String {
+        let Problem {
+            diagnostic, file, ..
+        } = self.problem(error);
+        match file {
+            Some(file) => diagnostic.render(&file.display().to_string()),
+            None => diagnostic.to_string(),
+        }
+    }
+
+    /// One line for each warning.
+    pub(crate) fn warning_lines(&self) -> Vec<String> {
+        let line = |mut warning: Diagnostic| {
+            warning.detail.insert_str(0, "warning: ");
+            self.line(&warning)
+        };
+        super::told(&self.variables.warnings)
+            .into_iter()
+            .map(line)
+            .collect()
+    }
+
+    /// Replaces pointers in a message (`first at /services/0`) with positions.
+    fn with_places(&self, detail: &str) -> String {
+        let place = |word: &str| {
+            let is_item = word.starts_with('/') && word.matches('/').count() == 2;
+            let (tree, pointer) = is_item.then(|| self.tree_of(word))?;
+            let (file, span) = self.places.find(tree.at(pointer)?.span)?;
+            Some(format!("{}:{}", file.path.display(), span.known()?))
+        };
+        let words = detail.split(' ');
+        let words = words.map(|word| place(word).unwrap_or_else(|| word.to_owned()));
+        words.collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// The position at the start of a message, after the name of the module that contains it: `module `a/b`: 2:9: what`.
+pub(crate) fn within(detail: &str) -> Option<(Span, &str)> {
+    let rest = match detail.strip_prefix("module `") {
+        Some(named) => named.split_once("`: ")?.1,
+        None => detail,
+    };
+    let (line, rest) = rest.split_once(':')?;
+    let (col, what) = rest.split_once(": ")?;
+    Some((Span::new(line.parse().ok()?, col.parse().ok()?), what))
+}
+
+/// Splits a pointer into that of a resource, and that of a value from there.
+fn split_item(pointer: &str) -> (&str, &str) {
+    let third = pointer.match_indices('/').nth(2);
+    pointer.split_at(third.map_or(pointer.len(), |(at, _)| at))
+}
+
+/// The resources of one kind in a bundle.
+fn items(bundle: &Node, kind: Kind) -> &[Node] {
+    match bundle.get(kind.plural()).map(|list| &list.value) {
+        Some(Value::List(items)) => items,
+        _ => &[],
+    }
+}
+
+/// The kind whose list has this name.
+fn kind_of(list: &str) -> Option<Kind> {
+    Kind::ALL.into_iter().find(|kind| kind.plural() == list)
+}
+
+/// The key of a resource that is not validated yet. With `env`, its names may still have variables.
+pub(crate) fn key_of(kind: Kind, item: &Node, env: Option<&Environment>) -> Option<Key> {
+    let text = |field: &str| {
+        let text = item.get(field)?.as_str()?;
+        let expanded = env
+            .filter(|_| text.contains("${"))
+            .and_then(|env| env.expanded(text));
+        Some(expanded.unwrap_or_else(|| text.to_owned()))
+    };
+    let namespace = text("namespace").unwrap_or_else(crate::resource::default_namespace);
+    Some(match kind {
+        Kind::Namespace => Key::namespace(&text("name")?),
+        Kind::Document => Key::document(&namespace, &text("collection")?, &text("id")?),
+        _ => Key::new(kind, namespace, text("name")?),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn joined(files: &[(&str, &str)]) -> Option<Joined> {
+        let env = Environment::default();
+        let mut reader = Reader::new(&env);
+        for (name, text) in files {
+            reader.file(Path::new(name), text.as_bytes());
+        }
+        reader.finish(Unset::Refuse).ok()
+    }
+
+    #[test]
+    fn joins_lists_and_maps_errors_to_their_files() {
+        let a = "services:\n  - name: a\n    urls: []\n";
+        let b = "version: 1\nresources:\n  services:\n    - name: b\n      urls: [x]\n      nmae: 1\n  routes: []\n";
+        let joined = joined(&[("a.yaml", a), ("b.yaml", b)]).unwrap();
+        let wanted = json!({
+            "services": [{"name": "a", "urls": []}, {"name": "b", "urls": ["x"], "nmae": 1}], "routes": [],
+        });
+        assert_eq!(joined.bundle.to_json(), wanted);
+        assert_eq!(joined.count(), 2);
+        for (pointer, detail, line) in [
+            ("/services/0/urls", "too few", "a.yaml:3:11: too few"),
+            ("/services/1/urls/0", "no URL", "b.yaml:5:14: no URL"),
+            (
+                "/services/1/nmae",
+                "unknown field `nmae`",
+                "b.yaml:6:7: unknown field `nmae`",
+            ),
+            ("/services/1/tls/x", "wrong", "b.yaml:4:7: wrong"),
+            (
+                "/services/1",
+                "twice, first at /services/0",
+                "b.yaml:4:7: twice, first at a.yaml:2:5",
+            ),
+            ("/routes", "wrong", "b.yaml:7:11: wrong"),
+            ("/nowhere", "wrong", "wrong (at /nowhere)"),
+            ("", "wrong", "wrong"),
+        ] {
+            let error = Diagnostic::new(pointer, Span::NONE, detail);
+            assert_eq!(joined.line(&error), line);
+        }
+    }
+
+    #[test]
+    fn parses_source_positions_in_messages() {
+        let at = Span::new(2, 9);
+        assert_eq!(within("module `a/b`: 2:9: no: x"), Some((at, "no: x")));
+        assert_eq!(within("2:9: no"), Some((at, "no")));
+        for detail in ["module `a/b`: no", "no", "a:b: no", "x `2:9: no`"] {
+            assert_eq!(within(detail), None, "{detail}");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_bundles_and_files_without_resources() {
+        for text in ["services: {}", "version: 1\nproxy: {}\n", "- a\n", "text\n"] {
+            assert!(joined(&[("x", text)]).is_none(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Overlays: merge patches (RFC 7396) for resources that other files declare.
+
+use std::collections::BTreeMap;
+
+use super::super::environment::Environment;
+use super::super::files::FIELDS;
+use super::key_of;
+use crate::input::validate::nearest;
+use crate::input::{Diagnostic, Node, Value};
+use crate::resource::{Key, Kind};
+
+/// Maximum number of errors that suggest another name, because each one compares all names.
+const MAX_SUGGESTIONS: usize = 10;
+
+/// The patches that have not found their resource yet, in the order of their files.
+#[derive(Default)]
+pub(super) struct Patches(BTreeMap<Key, Vec<Node>>);
+
+impl Patches {
+    /// Adds a patch.
+    ///
+    /// # Errors
+    /// It does not name its resource.
+    pub(super) fn add(
+        &mut self,
+        kind: Kind,
+        patch: Node,
+        env: &Environment,
+    ) -> Result<(), Diagnostic> {
+        let Some(key) = key_of(kind, &patch, Some(env)) else {
+            let needed = match kind {
+                Kind::Document => "`collection` and `id`",
+                _ => "`name`",
+            };
+            let detail = format!("an overlay needs {needed} of the {kind} that it changes");
+            return Err(Diagnostic::new("", patch.span, detail));
+        };
+        self.0.entry(key).or_default().push(patch);
+        Ok(())
+    }
+
+    /// Applies the patches of a resource.
+    pub(super) fn apply(&mut self, kind: Kind, item: &mut Node, env: &Environment) {
+        if self.0.is_empty() {
+            return;
+        }
+        let patches = key_of(kind, item, Some(env)).and_then(|key| self.0.remove(&key));
+        for patch in patches.into_iter().flatten() {
+            // `source` and `source_file` are two ways to set one field.
+            for field in FIELDS.iter().filter(|field| field.list == kind.plural()) {
+                let names = [field.name, field.file];
+                if names.iter().any(|name| patch.get(name).is_some()) {
+                    item.retain(|name, _| !names.contains(&name));
+                }
+            }
+            merge(item, patch);
+        }
+    }
+
+    /// The errors for patches without a resource. `declared` returns the keys of one kind.
+    pub(super) fn unused(&self, declared: impl Fn(Kind) -> Vec<Key>) -> Vec<Diagnostic> {
+        let mut errors = Vec::new();
+        for (at, (key, patches)) in self.0.iter().enumerate() {
+            let mut detail = format!("the overlay changes {key}, which no other file declares");
+            if at < MAX_SUGGESTIONS {
+                let others = declared(key.kind);
+                let same_name = others.iter().find(|other| other.name == key.name);
+                let paths: Vec<_> = others.iter().map(Key::path).collect();
+                let near = nearest(&key.path(), paths.iter().map(String::as_str));
+                if let Some(meant) = same_name.map(Key::path).or(near.map(str::to_owned)) {
+                    detail += &format!(", did you mean `{meant}`?");
+                }
+            }
+            for patch in patches {
+                let name = patch.get("name").or(patch.get("id")).unwrap_or(patch);
+                errors.push(Diagnostic::new("", name.span, &detail));
+            }
+        }
+        errors
+    }
+}
+
+/// Merges maps field by field. Null removes a field, and any other value replaces the old one.
+fn merge(target: &mut Node, patch: Node) {
+    let Value::Map(changes) = patch.value else {
+        *target = patch;
+        return;
+    };
+    let mut entries = match std::mem::replace(&mut target.value, Value::Null) {
+        Value::Map(entries) => entries,
+        _ => {
+            target.span = patch.span;
+            Vec::new()
+        }
+    };
+    for (key, change) in changes {
+        let found = entries.iter().position(|(known, _)| known.text == key.text);
+        match (found, &change.value) {
+            (Some(at), Value::Null) => drop(entries.remove(at)),
+            (None, Value::Null) => {}
+            (Some(at), _) => merge(&mut entries[at].1, change),
+            (None, _) => {
+                let mut new = Node::new(Value::Null);
+                merge(&mut new, change);
+                entries.push((key, new));
+            }
+        }
+    }
+    target.value = Value::Map(entries);
+}

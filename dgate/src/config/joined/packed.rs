@@ -1,0 +1,66 @@
+//! A document as JSON text. Its tree would need five times the memory, and a file may have very many documents.
+
+use super::places::each_span;
+use crate::input::{Format, Node, Span, Value, parse};
+
+/// A document, with the positions of its values.
+pub(crate) struct Packed {
+    json: Box<str>,
+    spans: Box<[[u32; 2]]>,
+}
+
+impl Packed {
+    pub(super) fn new(mut node: Node) -> Self {
+        let (mut json, mut spans) = (String::new(), Vec::new());
+        write(&node, &mut json);
+        let small = |n: usize| u32::try_from(n).unwrap_or(0);
+        each_span(&mut node, &mut |span| {
+            spans.push([span.line, span.col].map(small))
+        });
+        Self {
+            json: json.as_str().into(),
+            spans: spans.as_slice().into(),
+        }
+    }
+
+    /// The document as JSON on one line.
+    pub(crate) fn json(&self) -> &str {
+        &self.json
+    }
+
+    /// The tree again.
+    pub(crate) fn unpack(&self) -> Node {
+        let mut node = parse(&self.json, Format::Json).unwrap_or(Node::new(Value::Null));
+        let mut spans = self.spans.iter();
+        each_span(&mut node, &mut |span| {
+            let [line, col] = spans.next().copied().unwrap_or_default();
+            *span = Span::new(line as usize, col as usize);
+        });
+        node
+    }
+}
+
+/// Writes the fields in their order, which is that of the positions.
+fn write(node: &Node, json: &mut String) {
+    match &node.value {
+        Value::List(items) => {
+            json.push('[');
+            for (at, item) in items.iter().enumerate() {
+                json.extend((at > 0).then_some(','));
+                write(item, json);
+            }
+            json.push(']');
+        }
+        Value::Map(entries) => {
+            json.push('{');
+            for (at, (key, value)) in entries.iter().enumerate() {
+                json.extend((at > 0).then_some(','));
+                *json += &serde_json::Value::from(&*key.text).to_string();
+                json.push(':');
+                write(value, json);
+            }
+            json.push('}');
+        }
+        _ => *json += &node.to_json().to_string(),
+    }
+}

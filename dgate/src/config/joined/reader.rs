@@ -1,0 +1,307 @@
+//! Reads files and overlays, and joins their lists.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value as Json;
+
+use super::super::environment::{Environment, Substituted, escape_variables};
+use super::super::load::{ConfigError, add_new, base_dir, looks_like_bundle, parse_with};
+use super::super::{files, numbers};
+use super::overlay::Patches;
+use super::packed::Packed;
+use super::places::shift;
+use super::{Joined, items, key_of, kind_of};
+use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
+use crate::resource::{self, Kind, read_bundle};
+
+/// What happens to a sensitive field whose variable is not set.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unset {
+    /// It is an error.
+    Refuse,
+    /// The field is left out, with a warning.
+    Omit,
+}
+
+/// Collects the resources and errors of files.
+pub(crate) struct Reader<'e> {
+    env: &'e Environment,
+    joined: Joined,
+    lists: Vec<(Key, Node)>,
+    /// For each namespace, its place in the list and the number of the last bundle that has it.
+    namespaces: HashMap<resource::Key, (usize, usize)>,
+    bundles: usize,
+    patches: Patches,
+    variables: Substituted,
+    /// Errors in the outline of a file.
+    wrong: Vec<Diagnostic>,
+    /// The files that could not be read or parsed.
+    failed: Vec<ConfigError>,
+}
+
+impl<'e> Reader<'e> {
+    pub(crate) fn new(env: &'e Environment) -> Self {
+        Self {
+            env,
+            joined: Joined::default(),
+            lists: Vec::new(),
+            namespaces: HashMap::new(),
+            bundles: 0,
+            patches: Patches::default(),
+            variables: Substituted::default(),
+            wrong: Vec::new(),
+            failed: Vec::new(),
+        }
+    }
+
+    /// Adds the error of a file that cannot be read.
+    pub(crate) fn fail(&mut self, error: ConfigError) {
+        self.failed.push(error);
+    }
+
+    /// Adds an overlay. All overlays come before the first file.
+    pub(crate) fn overlay(&mut self, path: &Path, bytes: &[u8]) {
+        // Otherwise a program that has failed to write it would bring the values of staging to production.
+        if bytes.trim_ascii().is_empty() {
+            let detail = "the overlay is empty: write `{}` if it changes nothing";
+            let error = Diagnostic::new("", Span::NONE, detail);
+            return self.fail(ConfigError::invalid(Some(path), vec![error]));
+        }
+        let patch = |this: &mut Self, kind, item| {
+            let added = this.patches.add(kind, item, this.env);
+            this.wrong.extend(added.err());
+        };
+        let trees = self.parse(path, bytes, |this, item| patch(this, Kind::Document, item));
+        for tree in trees {
+            for (key, span, items) in self.lists_of(tree) {
+                match kind_of(&key.text) {
+                    Some(kind) => items.into_iter().for_each(|item| patch(self, kind, item)),
+                    None => self.refuse(key, list(span, items)),
+                }
+            }
+        }
+    }
+
+    /// Adds a file with bundles, or with a configuration that has `resources`.
+    pub(crate) fn file(&mut self, path: &Path, bytes: &[u8]) {
+        for tree in self.parse(path, bytes, Self::document) {
+            self.bundle(tree);
+        }
+    }
+
+    /// Adds the bundle of a backup, in which nothing is a variable.
+    pub(crate) fn backup(&mut self, path: &Path, mut bundle: Json) {
+        escape_variables(&mut bundle);
+        let mut tree = Node::from_json(&bundle);
+        drop(bundle);
+        shift(&mut tree, self.joined.places.add(path, None));
+        self.bundle(tree);
+    }
+
+    fn parse(&mut self, path: &Path, bytes: &[u8], sink: impl Fn(&mut Self, Node)) -> Vec<Node> {
+        let offset = self.joined.places.add(path, Some(bytes));
+        let mut sink = |mut item| {
+            shift(&mut item, offset);
+            sink(self, item);
+        };
+        let parsed = parse_with(path, bytes, |text, format| {
+            parse_all(text, format, &mut sink)
+        });
+        let mut trees = parsed.unwrap_or_else(|error| {
+            self.fail(error);
+            Vec::new()
+        });
+        trees.iter_mut().for_each(|tree| shift(tree, offset));
+        trees
+    }
+
+    /// The lists in one YAML document, each with its name and position.
+    fn lists_of(&mut self, tree: Node) -> Vec<(Key, Span, Vec<Node>)> {
+        let span = tree.span;
+        let entries = entries_of(tree).unwrap_or_else(|detail| {
+            self.wrong.push(Diagnostic::new("", span, detail));
+            Vec::new()
+        });
+        let mut lists = Vec::new();
+        for (key, node) in entries
+            .into_iter()
+            .filter(|(key, _)| !is_extension(&key.text))
+        {
+            match node.value {
+                Value::List(items) => lists.push((key, node.span, items)),
+                Value::Null => lists.push((key, node.span, Vec::new())),
+                _ => self.refuse(key, node),
+            }
+        }
+        lists
+    }
+
+    /// Reports a field that is no list of resources.
+    fn refuse(&mut self, key: Key, node: Node) {
+        let errors = read_bundle(&Node::new(Value::Map(vec![(key, node)]))).err();
+        self.wrong.extend(errors.into_iter().flatten());
+    }
+
+    fn bundle(&mut self, tree: Node) {
+        self.bundles += 1;
+        for (key, span, items) in self.lists_of(tree) {
+            let kind = kind_of(&key.text);
+            if kind == Some(Kind::Document) {
+                items.into_iter().for_each(|item| self.document(item));
+                continue;
+            }
+            let at = self
+                .lists
+                .iter()
+                .position(|(known, _)| known.text == key.text);
+            let at = at.unwrap_or_else(|| {
+                self.lists.push((key, list(span, Vec::new())));
+                self.lists.len() - 1
+            });
+            let Value::List(all) = &mut self.lists[at].1.value else {
+                continue;
+            };
+            if kind != Some(Kind::Namespace) {
+                all.extend(items);
+                continue;
+            }
+            for item in items {
+                let Some(key) = key_of(Kind::Namespace, &item, Some(self.env)) else {
+                    all.push(item);
+                    continue;
+                };
+                let (at, last) = self
+                    .namespaces
+                    .entry(key)
+                    .or_insert((all.len(), self.bundles));
+                let is_elsewhere = std::mem::replace(last, self.bundles) != self.bundles;
+                match all.get_mut(*at).filter(|_| is_elsewhere) {
+                    Some(_) if is_only_name(&item) => {}
+                    Some(known) if is_only_name(known) => *known = item,
+                    // The validation reports a duplicate with both positions.
+                    _ => all.push(item),
+                }
+            }
+        }
+    }
+
+    fn document(&mut self, mut item: Node) {
+        self.patches.apply(Kind::Document, &mut item, self.env);
+        let pointer = format!("/documents/{}", self.joined.documents.len());
+        self.env
+            .substitute_at(&mut item, &pointer, &mut self.variables);
+        self.joined.documents.push(Packed::new(item));
+    }
+
+    /// Applies the overlays, and replaces variables and file references.
+    ///
+    /// # Errors
+    /// The errors of all files, except those in resources that the gateway would report.
+    pub(crate) fn finish(mut self, unset: Unset) -> Result<Joined, Vec<ConfigError>> {
+        for (key, list) in &mut self.lists {
+            if let (Some(kind), Value::List(items)) = (kind_of(&key.text), &mut list.value) {
+                for item in items {
+                    self.patches.apply(kind, item, self.env);
+                }
+            }
+        }
+        let (mut joined, mut found) = (self.joined, self.variables);
+        joined.bundle.value = Value::Map(self.lists);
+        self.env.substitute_at(&mut joined.bundle, "", &mut found);
+        joined.variables.in_plugins =
+            numbers::convert(&mut joined.bundle, found.alone(), &Json::Null);
+        let mut errors = found.errors;
+        (joined.variables.warnings, joined.uses) = (found.warnings, found.uses);
+        if unset == Unset::Omit {
+            joined.omit_unset(&mut errors);
+        }
+        let folder = |span| match joined.places.find(span) {
+            Some((file, _)) => base_dir(&file.path),
+            None => PathBuf::from("."),
+        };
+        let (files, unread) = files::inline(&mut joined.bundle, &folder);
+        joined.files = files;
+        add_new(&mut errors, unread);
+        // An invalid file is not sent, so all its errors are reported here.
+        if errors.is_empty() && !self.wrong.is_empty() {
+            errors = read_bundle(&joined.bundle).err().unwrap_or_default();
+        }
+        if self.failed.is_empty() && self.wrong.is_empty() {
+            let keys = |kind| {
+                let all = items(&joined.bundle, kind).iter();
+                all.filter_map(|item| key_of(kind, item, None)).collect()
+            };
+            errors.extend(self.patches.unused(keys));
+        }
+        errors.extend(self.wrong);
+        if !errors.is_empty() {
+            let problems = errors.iter().map(|error| joined.problem(error));
+            self.failed.push(ConfigError::of(None, problems.collect()));
+        }
+        match self.failed.is_empty() {
+            true => Ok(joined),
+            false => Err(self.failed),
+        }
+    }
+}
+
+fn list(span: Span, items: Vec<Node>) -> Node {
+    let value = Value::List(items);
+    Node { span, value }
+}
+
+fn is_only_name(item: &Node) -> bool {
+    let is_idle = |(key, node): &(Key, Node)| key.text == "name" || node.value == Value::Null;
+    matches!(&item.value, Value::Map(entries) if entries.iter().all(is_idle))
+}
+
+/// The fields of a bundle. In a configuration file, only `resources` is one.
+fn entries_of(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
+    const NO_MAP: &str = "a bundle is a map from kinds in the plural to lists";
+    let has = |names: &[&str]| names.iter().any(|name| tree.get(name).is_some());
+    let has_settings = has(&["version", "proxy", "admin"]) && !has(&Kind::ALL.map(Kind::plural));
+    let is_config = !looks_like_bundle(&tree) && (has(&["resources"]) || has_settings);
+    match tree.value {
+        Value::Null => Ok(Vec::new()),
+        Value::Map(entries) if is_config => {
+            let found = entries.into_iter().find(|(key, _)| key.text == "resources");
+            match found.map(|(_, resources)| resources.value) {
+                Some(Value::Map(entries)) => Ok(entries),
+                None | Some(Value::Null) => Err("this configuration declares no `resources`"),
+                Some(_) => Err(NO_MAP),
+            }
+        }
+        Value::Map(entries) => Ok(entries),
+        Value::List(_) => Err(
+            "a bundle is a map from kinds in the plural to lists; `dgate put KIND -f FILE` takes the output of `dgate list`",
+        ),
+        _ => Err(NO_MAP),
+    }
+}
+
+/// Whether a file is valid syntax, and one of its YAML documents passes a test.
+fn has(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
+    let trees = parse_with(path, bytes, |text, format| {
+        parse_all(text, format, &mut drop)
+    });
+    trees.is_ok_and(|trees| trees.iter().any(test))
+}
+
+/// Whether a file has a bundle, and is no configuration file.
+pub(crate) fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
+    has(path, bytes, looks_like_bundle)
+}
+
+/// Whether a file is a configuration file.
+pub(crate) fn has_settings(path: &Path, bytes: &[u8]) -> bool {
+    has(path, bytes, |tree| tree.get("version").is_some())
+}
+
+/// Whether a configuration file declares resources.
+pub(crate) fn has_resources(path: &Path, bytes: &[u8]) -> bool {
+    has(path, bytes, |tree| {
+        tree.get("resources")
+            .is_some_and(|node| node.value != Value::Null)
+    })
+}

@@ -1,0 +1,266 @@
+//! Folders, and files with several YAML documents.
+
+use super::*;
+use std::os::unix::fs::symlink;
+
+#[test]
+fn a_folder_is_one_change_without_the_files_of_other_tools() {
+    let gateway = gateway();
+    let place = client(&gateway)
+        .file("shop.yaml", SHOP)
+        .file("teams/deep/a.YML", &route("a"))
+        .file("code/m.yml", "modules: [{namespace: shop, name: m, source_file: m.ts}]")
+        .file("code/m.ts", "export function requestHandler() { return `${1 + 1}` }")
+        .file("code/tsconfig.json", "{}")
+        .file("code/node_modules/x/x.yaml", "x: 1")
+        .file(".github/ci.yaml", "on: push")
+        .file(".gitlab-ci.yml", "stages: [a]")
+        .file("shop.yaml~", SHOP)
+        .file("b.json", r#"{"routes": [{"namespace": "shop", "name": "b", "paths": ["/b"], "service": "cart"}]}"#);
+    does(&place, &["check", ".", "b.json"]);
+    let keys = changed(
+        &place,
+        &["apply", "-f", ".", "b.json", "shop.yaml", "teams"],
+    );
+    assert_eq!(keys, ["shop", "shop/a", "shop/b", "shop/cart", "shop/m"]);
+    // As released, files without a folder are checked one by one.
+    ends(place.run(&["check", "shop.yaml", "b.json"]), 78);
+}
+
+#[test]
+fn a_mounted_config_map_is_read_once() {
+    let gateway = gateway();
+    let place = client(&gateway)
+        .file("map/..2026_01/shop.yaml", SHOP)
+        .file("map/..2026_01/routes/a.yaml", &route("a"))
+        .file("map/..2025_12/shop.yaml", SHOP);
+    for (link, target) in [
+        ("..data", "..2026_01"),
+        ("shop.yaml", "..data/shop.yaml"),
+        ("routes", "..data/routes"),
+    ] {
+        symlink(target, place.path().join("map").join(link)).unwrap();
+    }
+    assert_eq!(
+        changed(&place, &["apply", "-f", "map"]),
+        ["shop", "shop/a", "shop/cart"]
+    );
+}
+
+#[test]
+fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
+    let place = Place::new()
+        .file(
+            "repo/z/shop.yaml",
+            &format!("{SHOP}modules: [{{namespace: shop, name: m, source_file: m.js}}]"),
+        )
+        .file(
+            "repo/z/m.js",
+            "export function requestHandler() { return 'x' }",
+        )
+        .file("shared/a.yaml", &route("a").replace("cart", "ghost"))
+        .file("beside.yaml", "no: bundle");
+    let link = |name: &str, target| symlink(target, place.path().join("repo").join(name)).unwrap();
+    link("a.yaml", "z/shop.yaml");
+    link("again", ".");
+    link("up", "..");
+    link("loop", "loop");
+    link("result", "/nowhere");
+    does(&place, &["check", "repo"]);
+    link("shared", "../shared");
+    let said = ends(place.run(&["check", "repo"]), 78).stderr;
+    assert!(said.starts_with("repo/shared/a.yaml:2:"), "{said}");
+    link("gone.yaml", "nowhere");
+    assert!(
+        ends(place.run(&["check", "repo"]), 78)
+            .stderr
+            .starts_with("repo/gone.yaml: ")
+    );
+}
+
+#[test]
+fn a_folder_without_bundles_deletes_nothing() {
+    let gateway = gateway();
+    let place = client(&gateway).file("wrong/README.md", "");
+    fails(
+        &place,
+        &["apply", "--prune", "-f", "wrong"],
+        1,
+        &["wrong: the folder has no .yaml"],
+    );
+    ends(place.run(&["check", "wrong"]), 78);
+}
+
+#[test]
+fn all_yaml_documents_count_and_empty_ones_are_skipped() {
+    let gateway = gateway();
+    let text = format!(
+        "# a header\n---\n# only a comment\n---\n{SHOP}---\n---\n{}...\n---\n",
+        route("a")
+    );
+    let place = client(&gateway).file("all.yaml", &text);
+    does(&place, &["check", "all.yaml"]);
+    assert_eq!(
+        changed(&place, &["apply", "-f", "all.yaml"]),
+        ["shop", "shop/a", "shop/cart"]
+    );
+}
+
+#[test]
+fn errors_name_the_file_the_line_and_the_column() {
+    let gateway = gateway();
+    let place = client(&gateway)
+        .file("r/a.yaml", &SHOP.replace('\n', "\r\n"))
+        .file("r/c.yaml", &route("c"));
+    let documents = "collections: [{namespace: shop, name: c, schema: {properties: {n: {type: integer}}}}]\n\
+        documents:\n  - {namespace: shop, collection: c, id: a, data: {z: [1], n: text}}\n";
+    for (text, says) in [
+        (
+            format!("{}---\n{}", route("a"), route("b").replace("cart", "ghost")),
+            &["r/b.yaml:5:54: ", "ghost"][..],
+        ),
+        (route("c"), &["r/c.yaml:2:5: ", "first at r/b.yaml:2:5"]),
+        (
+            "---\n---\nrutes: []".into(),
+            &["r/b.yaml:3:1: unknown field `rutes`"],
+        ),
+        ("routes: {}".into(), &["r/b.yaml:1:9: expected a list"]),
+        (
+            "routes: []\n---\n- a".into(),
+            &["r/b.yaml:3:1: a bundle is a map"],
+        ),
+        (
+            "routes: []\n---\na: [".into(),
+            &["r/b.yaml:4:1: invalid YAML"],
+        ),
+        (
+            "modules:\n  - name: m\n    namespace: shop\n    source: |\n      const = 1;\n".into(),
+            &["r/b.yaml:5:13: "],
+        ),
+        (documents.into(), &["r/b.yaml:3:63: "]),
+    ] {
+        place.write("r/b.yaml", &text);
+        all_reject(&place, &["r"], says);
+    }
+    let printed = ends(place.run(&["check", "r", "-o", "json"]), 78).stdout;
+    let error = &serde_json::from_str::<Value>(&printed).unwrap()["errors"][0];
+    assert_eq!(
+        (&error["file"], &error["line"]),
+        (&json!("r/b.yaml"), &json!(3))
+    );
+}
+
+#[test]
+fn files_share_a_namespace_if_only_one_describes_it() {
+    let gateway = gateway();
+    let bare = "namespaces: [{name: shop}]";
+    let place = client(&gateway)
+        .file("r/a.yaml", bare)
+        .file("r/b.yaml", "namespaces: [{name: shop, tags: [b]}]")
+        .file("r/c.yaml", bare);
+    does(&place, &["apply", "-f", "r"]);
+    assert_eq!(stored(&place, "namespace", "shop")["tags"], json!(["b"]));
+    place.write("r/c.yaml", "namespaces: [{name: shop, tags: [c]}]");
+    all_reject(
+        &place,
+        &["r"],
+        &["r/c.yaml:1:14: ", "first at r/b.yaml:1:14"],
+    );
+}
+
+#[test]
+fn check_finds_errors_in_any_batch_of_documents() {
+    let document = |id: usize| format!("  - {{collection: c, id: d{id}, data: {id}}}\n");
+    let head = "namespaces: [{name: default}]\ncollections: [{name: c, schema: {type: integer}}]\ndocuments:\n";
+    let text = head.to_owned() + &(0..1500).map(document).collect::<String>();
+    let place = Place::new().file("a.yaml", &text);
+    does(&place, &["check", "a.yaml"]);
+    for (last, says) in [
+        (
+            document(3),
+            "appears twice in the bundle, first at a.yaml:7:5",
+        ),
+        ("  - {collection: c, id: x, data: x}".into(), "integer"),
+    ] {
+        place.write("a.yaml", &format!("{text}{last}"));
+        let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
+        assert!(
+            said.starts_with("a.yaml:1504:") && said.contains(says),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn a_configuration_file_beside_a_folder_gets_its_own_check() {
+    let place = Place::new()
+        .file("r/a.yaml", SHOP)
+        .file("dgate.yaml", "version: 1");
+    does(&place, &["check", "dgate.yaml", "r"]);
+    place.write("dgate.yaml", "version: 1\nproxy: {listne: x}");
+    assert!(
+        ends(place.run(&["check", "dgate.yaml", "r"]), 78)
+            .stderr
+            .contains("dgate.yaml:2:9: ")
+    );
+}
+
+#[test]
+fn fields_for_editors_and_anchors_are_ignored() {
+    let top = "$schema: ./s.json\nx-unused: ${NOT_SET}\nx-base: &base {urls: ['http://127.0.0.1:9'], tags: [a]}\n";
+    let bundle =
+        "{namespaces: [{name: default}], services: [{<<: *base, name: s, tags: [b]}], x-more: 1}";
+    let gateway = gateway();
+    let place = client(&gateway)
+        .file(
+            "config.yaml",
+            &format!("{top}version: 1\nresources: {bundle}"),
+        )
+        .file("bundle.yaml", &format!("{top}<<: {bundle}"));
+    does(&place, &["check", "config.yaml", "bundle.yaml"]);
+    does(&place, &["apply", "-f", "bundle.yaml"]);
+    assert_eq!(stored(&place, "service", "s")["tags"], json!(["b"]));
+    assert!(changed(&place, &["diff", "-f", "config.yaml"]).is_empty());
+    place.write(
+        "bundle.yaml",
+        "services: [{name: s, urls: ['http://127.0.0.1:9'], x-note: 1}]",
+    );
+    all_reject(&place, &["bundle.yaml"], &["unknown field `x-note`"]);
+}
+
+#[test]
+fn null_counts_as_left_out_except_in_data() {
+    let gateway = gateway();
+    let bundle = json!({
+        "namespaces": [{"name": "default", "tags": null}],
+        "services": [{"namespace": null, "name": "s", "urls": ["http://127.0.0.1:9"], "retry": {"attempts": null}}],
+        "routes": [{"name": "r", "paths": ["/"], "methods": null, "service": "s",
+            "plugins": [{"name": "rate-limit", "config": {"limit": 1, "window": null}}]}],
+        "modules": [{"name": "m", "source": "export function requestHandler() {}", "source_file": null}],
+        "consumers": [{"name": "ann", "credentials": [{"key": "0123456789abcdef", "basic": null}], "metadata": {"a": null}}],
+        "collections": [{"name": "c"}],
+        "documents": [{"collection": "c", "id": "a", "data": {"a": null}}, {"collection": "c", "id": "b", "data": null}],
+    });
+    let config = json!({"version": 1, "log": {"level": null}, "proxy": {"limits": null}, "resources": bundle});
+    let place = client(&gateway).file("a.json", &config.to_string());
+    does(&place, &["check", "a.json"]);
+    does(&place, &["apply", "-f", "a.json"]);
+    assert!(!stored(&place, "service", "s").to_string().contains("null"));
+    assert_eq!(
+        stored(&place, "consumer", "ann")["metadata"],
+        json!({"a": null})
+    );
+    assert_eq!(
+        stored(&place, "document", "default/c/a")["data"],
+        json!({"a": null})
+    );
+    place.write(
+        "a.json",
+        r#"{"services": [{"name": "s", "urls": null, "nmae": null}]}"#,
+    );
+    all_reject(
+        &place,
+        &["a.json"],
+        &["expected a list", "unknown field `nmae`"],
+    );
+}

@@ -1,0 +1,92 @@
+//! `--overlay`.
+
+use super::*;
+
+#[test]
+fn overlays_merge_maps_replace_lists_and_remove_with_null() {
+    let gateway = gateway();
+    let base = SHOP.replace("http://127.0.0.1:9", "${ONLY_IN_STAGING}");
+    let place = client(&gateway)
+        .variable("TEAM", "shop")
+        .file("r/shop.yaml", &base)
+        .file("r/one.yaml", "services: [{namespace: '${TEAM}', name: cart, urls: ['http://127.0.0.1:10'], timeouts: {request: 8s}}]")
+        .file("two.json", r#"{"services": [{"namespace": "shop", "name": "cart", "tags": null, "timeouts": {"request": "9s"}}]}"#);
+    // The folder leaves out the overlay that lies in it.
+    let args = ["r", "--overlay", "r/one.yaml", "--overlay", "two.json"];
+    does(&place, &[&["check"][..], &args].concat());
+    does(&place, &[&["apply", "-f"][..], &args].concat());
+    let cart = stored(&place, "service", "shop/cart");
+    assert_eq!(cart["urls"], json!(["http://127.0.0.1:10"]));
+    assert_eq!(cart["timeouts"], json!({"request": "9s", "connect": "1s"}));
+    assert_eq!(cart.get("tags"), None);
+}
+
+#[test]
+fn overlays_change_documents_and_name_files_beside_themselves() {
+    let gateway = gateway();
+    let base = "modules: [{name: m, source: broken(}, {name: n, source_file: only-in-staging.js}]\ncollections: [{name: c}]\n\
+        documents: [{collection: c, id: a, data: {kept: null, gone: 1, n: 1}}]";
+    let overlay = "modules: [{name: m, source_file: m.js}, {name: n, source_file: m.js}]\n---\n\
+        documents: [{collection: c, id: a, data: {gone: null, n: 2}}]";
+    let place = client(&gateway)
+        .file("base.yaml", base)
+        .file("live/o.yaml", overlay)
+        .file(
+            "live/m.js",
+            "export function requestHandler() { return 'live' }",
+        );
+    does(
+        &place,
+        &["apply", "-f", "base.yaml", "--overlay", "live/o.yaml"],
+    );
+    assert!(
+        stored(&place, "module", "n")["source"]
+            .as_str()
+            .unwrap()
+            .contains("live")
+    );
+    assert_eq!(
+        stored(&place, "document", "default/c/a")["data"],
+        json!({"kept": null, "n": 2})
+    );
+}
+
+#[test]
+fn errors_are_in_the_file_that_has_the_value() {
+    let gateway = gateway();
+    let place = client(&gateway).file("base.yaml", SHOP);
+    let args = ["base.yaml", "--overlay", "o.yaml"];
+    for (overlay, says) in [
+        (
+            "services: [{namespace: shop, name: crat}]",
+            &["o.yaml:1:36: ", "did you mean `shop/cart`?"][..],
+        ),
+        (
+            "services: [{name: cart}]",
+            &[
+                "o.yaml:1:19: ",
+                "`default/cart`",
+                "did you mean `shop/cart`?",
+            ],
+        ),
+        (
+            "services: [{urls: []}]",
+            &["o.yaml:1:12: an overlay needs `name`"],
+        ),
+        ("\n", &["o.yaml: the overlay is empty"]),
+        ("servces: []", &["o.yaml:1:1: unknown field `servces`"]),
+        (
+            "documents: [{collection: c, id: a}]",
+            &["o.yaml:1:33: ", "no other file"],
+        ),
+        (
+            "services: [{namespace: shop, name: cart, timeouts: {request: soon}}]",
+            &["o.yaml:1:62: "],
+        ),
+    ] {
+        place.write("o.yaml", overlay);
+        all_reject(&place, &args, says);
+    }
+    place.write("base.yaml", &SHOP.replace("1s", "never"));
+    all_reject(&place, &args, &["o.yaml:1:62: ", "base.yaml:7:38: "]);
+}

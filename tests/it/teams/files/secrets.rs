@@ -1,0 +1,148 @@
+//! `diff --hide-variables`, and sensitive fields whose variables are not set.
+
+use super::*;
+
+/// All output of a diff that hides variables, as a table and as JSON.
+fn hidden(place: &Place, code: i32) -> [String; 2] {
+    ["table", "json"].map(|form| {
+        let args = [
+            "diff",
+            "--hide-variables",
+            "--prune",
+            "-f",
+            "a.yaml",
+            "-o",
+            form,
+        ];
+        let done = ends(place.run(&args), code);
+        done.stdout + &done.stderr
+    })
+}
+
+#[test]
+fn a_diff_hides_the_new_and_the_old_value() {
+    let gateway = gateway();
+    let file = |urls: &str| format!("services: [{{name: s, urls: {urls}}}]\n");
+    let gone = "routes: [{name: gone, paths: ['/${TOKEN}'], service: s}]";
+    let old = client(&gateway)
+        .variable("TOKEN", "old-token")
+        .file("a.yaml", &(file("['http://127.0.0.1:9/${TOKEN}']") + gone));
+    does(&old, &["apply", "-f", "a.yaml"]);
+    let place = client(&gateway).variable("TOKEN", "new-token");
+    // The value stays in its place, moves in its list, and gets the long form.
+    for urls in [
+        "['http://127.0.0.1:9/${TOKEN}']",
+        "['http://127.0.0.1:8', 'http://127.0.0.1:9/${TOKEN}']",
+        "[{url: 'http://127.0.0.1:9/${TOKEN}', weight: 2}]",
+    ] {
+        place.write("a.yaml", &file(urls));
+        for said in hidden(&place, 0) {
+            assert!(
+                said.contains("${TOKEN} (old value)") && said.contains("default/gone"),
+                "{said}"
+            );
+            assert!(!said.contains("-token"), "{said}");
+        }
+    }
+    assert!(does(&place, &["diff", "-f", "a.yaml"]).contains("new-token"));
+}
+
+#[test]
+fn a_diff_hides_only_the_fields_with_variables() {
+    let gateway = gateway();
+    let file = |tag: &str| {
+        format!(
+            "services: [{{name: 'x-${{X}}', urls: [{{url: 'http://127.0.0.1:1', weight: '${{ONE}}'}}], tags: [{tag}]}}]"
+        )
+    };
+    let place = client(&gateway)
+        .variable("X", "a")
+        .variable("ONE", "1")
+        .file("a.yaml", &file("a1"));
+    does(&place, &["apply", "-f", "a.yaml"]);
+    place.write("a.yaml", &file("banana1"));
+    let change = &json_of(&place, &["diff", "--hide-variables", "-f", "a.yaml"])["changes"][0];
+    assert_eq!(change["key"], "default/x-${X}");
+    for (side, tag) in [("before", "a1"), ("after", "banana1")] {
+        assert_eq!(
+            change[side]["urls"],
+            json!([{"url": "http://127.0.0.1:1", "weight": "${ONE}"}])
+        );
+        assert_eq!(change[side]["tags"], json!([tag]));
+    }
+}
+
+#[test]
+fn a_diff_hides_values_in_documents_and_errors() {
+    let gateway = gateway();
+    let token = "s3cr3t\n".repeat(40);
+    let documents =
+        "collections: [{name: c}]\ndocuments: [{collection: c, id: a, data: {key: '${TOKEN}'}}]";
+    let place = client(&gateway)
+        .variable("TOKEN", &token)
+        .variable("PIN", "k9z");
+    for (text, code, name) in [
+        (documents, 0, "${TOKEN}"),
+        (
+            "services: [{name: s, urls: ['http://127.0.0.1:9'], protocol: '${TOKEN}'}]",
+            78,
+            "${TOKEN}",
+        ),
+        (
+            "routes: [{name: r, paths: [/], service: '${PIN}'}]",
+            78,
+            "${PIN}",
+        ),
+    ] {
+        place.write("a.yaml", text);
+        for said in hidden(&place, code) {
+            assert!(
+                said.contains(name) && !said.contains("s3cr3t") && !said.contains("k9z"),
+                "{said}"
+            );
+        }
+    }
+}
+
+#[test]
+fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
+    let gateway = gateway();
+    let made = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap();
+    let text = "namespaces: [{name: default}]\nsecrets: [{name: s, data: '${DATA:?ask ops}'}]\n\
+        consumers: [{name: ann, credentials: [{key: 'literal-0123456789'}, {key: '${ANN}'}]}]\n\
+        domains: [{name: d, patterns: [shop.test], cert_file: cert.pem, key: '${TLS}'}]\n\
+        routes: [{name: r, paths: [/], plugins: [{name: mock, config: {body: '${secret:s}'}}]}]\n";
+    let files = || {
+        client(&gateway)
+            .file("a.yaml", text)
+            .file("cert.pem", &made.cert.pem())
+    };
+    // GitHub passes an empty text for a secret that it withholds.
+    let fork = files().variable("ANN", "");
+    for args in [&["check", "a.yaml"][..], &["diff", "-f", "a.yaml"]] {
+        let said = ends(fork.run(args), 0).stderr;
+        let warnings = ["a.yaml:2:27: warning: `data`", "`DATA`", "`ANN`", "`TLS`"];
+        assert!(warnings.iter().all(|word| said.contains(word)), "{said}");
+    }
+    assert_eq!(
+        changed(&fork, &["diff", "-f", "a.yaml"]),
+        ["default/ann", "default/d", "default/r", "default/s"]
+    );
+    fails(
+        &fork,
+        &["apply", "-f", "a.yaml"],
+        78,
+        &["`DATA` is not set: ask ops", "`TLS`"],
+    );
+    let main = files()
+        .variable("DATA", "data")
+        .variable("ANN", "0123456789abcdef")
+        .variable("TLS", &made.signing_key.serialize_pem());
+    does(&main, &["apply", "-f", "a.yaml"]);
+    assert!(changed(&fork, &["diff", "-f", "a.yaml"]).is_empty());
+    fork.write(
+        "a.yaml",
+        "secrets: [{name: s, data: '${DATA}', tags: ['${TAG}']}]",
+    );
+    all_reject(&fork, &["a.yaml"], &["`TAG` is not set"]);
+}

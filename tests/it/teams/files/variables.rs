@@ -1,0 +1,212 @@
+//! The forms of variables, and variables as numbers and booleans.
+
+use super::*;
+use dgate::config::{Environment, Node, check};
+use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Setup, plugin};
+use dgate_tests::gateway::TestGateway;
+
+fn expand(text: &str) -> Result<String, String> {
+    let environment =
+        Environment::from_iter([("A", "a"), ("EMPTY", ""), ("B", "${A}"), ("i", "1")]);
+    let mut node = Node::from_json(&json!(text));
+    match environment.substitute(&mut node).pop() {
+        None => Ok(node.as_str().unwrap().to_owned()),
+        Some(error) => Err(error.detail),
+    }
+}
+
+#[test]
+fn variables_have_the_forms_of_docker_compose() {
+    for (text, value) in [
+        ("${NO-x} ${EMPTY-x} ${EMPTY:-x} ${A-x}", "x  x a"),
+        ("${NO+x} ${EMPTY+x} ${EMPTY:+x} ${A:+x}", " x  x"),
+        ("${A:?why} ${EMPTY?why}.", "a ."),
+        // A default ends at its own brace.
+        ("{{ ${NO:-x} ${NO:-y} }}", "{{ x y }}"),
+        (
+            "${A:-${B}} ${NO:-${A}/bin} ${NO:-${EMPTY:-${NO-deep}}}",
+            "a a/bin deep",
+        ),
+        // What is not used need not be set.
+        ("${NO:+${NO},}b ${A:-${NO:?unused}}", "b a"),
+        ("${NO:-a-b?c+d:-e} ${B}", "a-b?c+d:-e ${A}"),
+        (
+            "${NO:-$${A}} ${NO:-${secret:s}} ${A:-${secret:s}}",
+            "${A} ${secret:s} a",
+        ),
+        // JavaScript in a text.
+        (
+            "${i+1} ${user?.name} ${a-b} ${a.b}",
+            "${i+1} ${user?.name} ${a-b} ${a.b}",
+        ),
+    ] {
+        assert_eq!(expand(text).as_deref(), Ok(value), "{text}");
+    }
+    for (text, error) in [
+        ("${NO:?ask ${A}}", "`NO` is not set: ask a"),
+        ("${EMPTY:?}", "`EMPTY` is empty"),
+        ("${NO?}", "`NO` is not set"),
+        ("${EMPTY:-${NO}}", "`NO` is not set"),
+    ] {
+        assert!(expand(text).unwrap_err().contains(error), "{text}");
+    }
+    let deep = "${NO:-".repeat(5000) + &"}".repeat(5000);
+    assert!(expand(&deep).is_ok());
+}
+
+#[test]
+fn an_unknown_form_gets_a_warning_without_its_text() {
+    let resources = json!({
+        "namespaces": [{"name": "default", "tags": ["$${QUIET:=x}"]}],
+        "secrets": [{"name": "s", "data": "${KEY:=hunter2}"}],
+        "modules": [{"name": "m", "source": "export function requestHandler(ctx) { return `${ctx.id}` }"}],
+        "routes": [{"name": "r", "paths": ["/"], "plugins": [{"name": "mock", "config": {"body": "${secret:s}"}}]}],
+    });
+    let gateway = Process::start(json!({"resources": resources}));
+    let place = client(&gateway)
+        .file("a.json", &resources.to_string())
+        .file(
+            "c.json",
+            &json!({"version": 1, "resources": resources}).to_string(),
+        );
+    let mut outputs = vec![gateway.output()];
+    for args in [
+        &["check", "a.json"][..],
+        &["check", "c.json"],
+        &["apply", "-f", "a.json"],
+    ] {
+        outputs.push(ends(place.run(args), 0).stderr);
+    }
+    for said in outputs {
+        assert_eq!(said.matches("is not a variable").count(), 1, "{said}");
+        assert!(
+            said.contains(":1:") && said.contains("`${KEY:=…`") && !said.contains("hunter2"),
+            "{said}"
+        );
+    }
+    // An export has the escape.
+    place.write("export.yaml", &does(&place, &["export"]));
+    let done = ends(place.run(&["diff", "--exit-code", "-f", "export.yaml"]), 0);
+    assert!(!done.stderr.contains("is not a variable"), "{done:?}");
+}
+
+fn typed_resources() -> Value {
+    json!({
+        "namespaces": [{"name": "default"}],
+        "services": [{"name": "s", "urls": [{"url": "http://127.0.0.1:9", "weight": "${AGENT}"}], "tags": ["${AGENT}", "${ON}"]}],
+        "routes": [{"name": "r", "paths": ["/"], "service": "s", "priority": "${NO:-${NO:--2}}", "plugins": [
+            {"name": "rate-limit", "config": {"limit": "${AGENT}", "legacy_headers": "${ON}"}},
+            {"name": "mock", "config": {"body": "${AGENT}", "headers": {"x-on": "${ON}"}}},
+        ]}],
+    })
+}
+
+fn with_values(place: Place) -> Place {
+    place.variable("AGENT", "007").variable("ON", "true")
+}
+
+#[track_caller]
+fn assert_typed(place: &Place) {
+    let (service, route) = (stored(place, "service", "s"), stored(place, "route", "r"));
+    assert_eq!(
+        (&service["urls"][0]["weight"], &service["tags"]),
+        (&json!(7), &json!(["007", "true"]))
+    );
+    assert_eq!(route["priority"], -2);
+    assert_eq!(
+        route["plugins"][0]["config"],
+        json!({"limit": 7, "legacy_headers": true})
+    );
+    assert_eq!(
+        route["plugins"][1]["config"],
+        json!({"body": "007", "headers": {"x-on": "true"}})
+    );
+}
+
+#[test]
+fn the_field_decides_whether_a_variable_is_a_number_in_bundles() {
+    let gateway = gateway();
+    let place = with_values(client(&gateway)).file("a.json", &typed_resources().to_string());
+    does(&place, &["check", "a.json"]);
+    does(&place, &["apply", "-f", "a.json"]);
+    assert_typed(&place);
+    does(&place, &["delete", "route", "r"]);
+    place.write("r.json", &typed_resources()["routes"][0].to_string());
+    does(&place, &["put", "route", "r", "-f", "r.json"]);
+    assert_typed(&place);
+    for (weight, says) in [
+        ("'7'", "the string `7`"),
+        ("${ON}", "the string `true`"),
+        ("${NO:--1}", "at least"),
+        ("${NO:-}", "expected"),
+    ] {
+        place.write(
+            "a.yaml",
+            &format!(
+                "services:\n- name: s\n  urls:\n  - url: http://127.0.0.1:9\n    weight: {weight}"
+            ),
+        );
+        all_reject(&place, &["a.yaml"], &["a.yaml:5:13: ", says]);
+    }
+}
+
+#[test]
+fn the_configuration_file_has_numbers_at_the_start_and_after_a_reload() {
+    let mut config = json!({
+        "version": 1, "log": {"format": "json"}, "admin": {"listen": "127.0.0.1:0"}, "metrics": {"consumers": "${ON}"},
+        "proxy": {"listen": "127.0.0.1:0", "limits": {"max_connections": "${NO:-100}"},
+            "plugins": [{"name": "rate-limit", "config": {"limit": "${AGENT}"}}]},
+        "resources": typed_resources(),
+    });
+    let place = with_values(Place::new()).file("dgate.yaml", &config.to_string());
+    does(&place, &["check", "dgate.yaml"]);
+    let gateway = place.serve(&[]);
+    config["resources"]["routes"][0]["tags"] = json!(["new"]);
+    let place = with_values(client(&gateway)).file("next.yaml", &config.to_string());
+    assert_typed(&place);
+    assert_eq!(changed(&place, &["diff", "-c", "next.yaml"]), ["default/r"]);
+    gateway.place().write("dgate.yaml", &config.to_string());
+    does(&place, &["reload", &gateway.id().to_string()]);
+    assert_eq!(stored(&place, "route", "r")["tags"], json!(["new"]));
+    assert_typed(&place);
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+struct OwnConfig {
+    #[expect(dead_code, reason = "only its type matters")]
+    share: f64,
+}
+
+/// A plugin that the command line does not know.
+struct Own;
+
+#[plugin]
+impl Plugin for Own {
+    const NAME: &'static str = "own";
+    type Config = OwnConfig;
+    fn new(_: OwnConfig, _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    async fn request_modifier(&self, _: &Exchange, req: Request) -> Flow<Request> {
+        Ok(req)
+    }
+}
+
+#[test]
+fn plugins_of_a_program_get_numbers_too() {
+    let bundle = json!({"namespaces": [{"name": "default", "plugins": [{"name": "own", "config": {"share": "${SHARE:-0.5}"}}]}]});
+    let file = Node::from_json(&json!({"version": 1, "resources": bundle}));
+    let loaded = check("test".as_ref(), file, &Environment::default()).unwrap();
+    let gateway = TestGateway::serving(DGate::builder().loaded(loaded).plugin::<Own>());
+    let place = Place::new()
+        .variable(
+            "DGATE_ADMIN_API",
+            &format!("http://{}", gateway.admin_addr()),
+        )
+        .variable("SHARE", "0.25")
+        .file("a.json", &bundle.to_string());
+    let share = || stored(&place, "namespace", "default")["plugins"][0]["config"]["share"].clone();
+    assert_eq!(share(), 0.5);
+    does(&place, &["apply", "-f", "a.json"]);
+    assert_eq!(share(), 0.25);
+}
