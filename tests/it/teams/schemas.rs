@@ -1,1 +1,356 @@
-//! schemas
+//! Tests of the published schemas: those of files for editors, those of the kinds, and the forms in `openapi.json` that
+//! generators need. `tests/node/clients.test.js` runs the generators.
+
+use std::fs;
+use std::sync::LazyLock;
+
+use dgate::admin::openapi;
+use dgate::config::{Format, parse};
+use dgate::resource::Kind;
+use dgate::{BoxError, DGate, Exchange, Flow, Plugin, Request, Setup, plugin};
+use dgate_tests::gateway::{TestGateway, loaded};
+use dgate_tests::process::Place;
+use jsonschema::Validator;
+use serde_json::{Value, json};
+
+use crate::docs::examples::{FOREIGN, examples, pages};
+
+static BUNDLE: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["schema"])));
+static CONFIG: LazyLock<Validator> = LazyLock::new(|| validator(&printed(&["schema", "config"])));
+
+fn printed(words: &[&str]) -> Value {
+    let done = Place::new().run(words);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    serde_json::from_str(&done.stdout).unwrap()
+}
+
+/// Fails if the schema itself is invalid, or has a reference without a target or an unknown format.
+fn validator(schema: &Value) -> Validator {
+    let options = jsonschema::options().should_validate_formats(true);
+    let options = options.should_ignore_unknown_formats(false);
+    options.build(schema).unwrap()
+}
+
+fn errors(validator: &Validator, value: &Value) -> Vec<String> {
+    let errors = validator.iter_errors(value);
+    let errors = errors.map(|error| format!("{}: {error}", error.instance_path()));
+    errors.collect()
+}
+
+fn yaml(text: &str) -> Value {
+    parse(text, Format::Yaml).unwrap().to_json()
+}
+
+/// Calls `visit` for each object in a value, with its pointer.
+fn each_object(value: &Value, pointer: &str, visit: &mut impl FnMut(&Value, &str)) {
+    let parts: Vec<_> = match value {
+        Value::Object(fields) => fields.iter().map(|(k, v)| (k.clone(), v)).collect(),
+        Value::Array(items) => (0..).map(|i: u32| i.to_string()).zip(items).collect(),
+        _ => return,
+    };
+    if value.is_object() {
+        visit(value, pointer);
+    }
+    for (name, part) in parts {
+        each_object(part, &format!("{pointer}/{name}"), visit);
+    }
+}
+
+const BUNDLE_FILE: &str = r#"
+$schema: ./bundle.json
+x-limit: &limit { name: rate-limit, config: { limit: "${LIMIT:-10}", window: "${WINDOW:-1m}" } }
+namespaces:
+  - { name: "${TEAM:-shop}", tags: null, plugins: [request-id, *limit, { name: compress, config: null }] }
+services:
+  - namespace: shop
+    name: cart
+    urls: ["http://127.0.0.1:9", { url: "http://127.0.0.1:10", weight: "${WEIGHT:-2}" }]
+    protocol: ${PROTOCOL:-http1}
+    preserve_host: ${PRESERVE:-true}
+    timeouts: { idle: none }
+    retry: { attempts: null }
+    revision: 7
+    created_at: "2026-01-01T00:00:00Z"
+    owner: shop-cart
+    updated_by: ann
+modules:
+  - { namespace: shop, name: hello, source_file: hello.js }
+routes:
+  - { namespace: shop, name: a, paths: [/a], modules: [hello], trailing_slash: null }
+  - { namespace: shop, name: b, paths: [/b], modules: [{ name: hello, env: { A: b } }] }
+consumers:
+  - { namespace: shop, name: ann, credentials: [{ key: "${KEY:-the-key-of-ann}" }] }
+domains:
+"#;
+
+const CONFIG_FILE: &str = r#"
+$schema: ./config.json
+x-note: anything
+version: 1
+log:
+node: { id: "${NODE:-1}" }
+proxy: { listen: "127.0.0.1:${PORT:-8080}", plugins: [request-id], limits: { max_connections: none } }
+admin:
+  auth: { type: "${AUTH:-key}", keys: [{ name: ci, key: "${KEY:-a-key-of-16-characters}", role: "${ROLE:-editor}" }] }
+resources:
+  x-note: anything
+  modules: [{ name: hello, source_file: hello.js }]
+"#;
+
+#[test]
+fn an_editor_accepts_what_check_accepts() {
+    let module = "export function requestHandler() { return 'hello' }";
+    let place = Place::new().file("hello.js", module);
+    for (schema, text) in [(&BUNDLE, BUNDLE_FILE), (&CONFIG, CONFIG_FILE)] {
+        place.write("file.yaml", text);
+        let done = place.run(&["check", "file.yaml"]);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert_eq!(errors(schema, &yaml(text)), [""; 0]);
+    }
+}
+
+#[test]
+fn an_editor_underlines_mistakes() {
+    for wrong in [
+        "route: []",
+        "services: [{name: s}]",
+        "services: [{name: s, urls: null}]",
+        "services: [{name: s, urls: '${URLS}'}]",
+        "services: [{name: s, urls: [u], timeouts: {conect: 1s}}]",
+        "services: [{name: s, urls: [u], protocol: http3}]",
+        "services: [{name: s, urls: [u], retry: {attempts: many}}]",
+        "services: [{name: s, urls: [u], x-note: only at the top}]",
+        "services: [{name: s, urls: [u], version: 1}]",
+        "modules: [{name: m}]",
+        "namespaces: [{name: n, plugins: [corss]}]",
+        "namespaces: [{name: n, plugins: [{name: corss}]}]",
+        "namespaces: [{name: n, plugins: [{name: cors, config: {alow_origins: ['*']}}]}]",
+        "namespaces: [{name: n, plugins: [{name: rate-limit, config: {allow_origins: ['*']}}]}]",
+    ] {
+        assert!(!BUNDLE.is_valid(&yaml(wrong)), "{wrong}");
+        let config = json!({"version": 1, "resources": yaml(wrong)});
+        assert!(!CONFIG.is_valid(&config), "{wrong}");
+    }
+    let global = "{version: 1, proxy: {plugins: [{name: cors, config: {alow_origins: ['*']}}]}}";
+    for wrong in ["{version: 2}", "{version: 1, prxy: {}}", global] {
+        assert!(!CONFIG.is_valid(&yaml(wrong)), "{wrong}");
+    }
+}
+
+#[test]
+fn the_examples_of_the_manual_fit_the_schemas() {
+    let (mut checked, mut found) = (0, Vec::new());
+    for page in pages() {
+        for (line, text) in examples(&fs::read_to_string(&page).unwrap()) {
+            if FOREIGN.iter().any(|foreign| text.contains(foreign)) {
+                continue;
+            }
+            let mut part = yaml(&text);
+            let has = |field: &str| part.get(field).is_some();
+            let (schema, whole) = if has("plugins") {
+                let route = json!({"name": "r", "plugins": part["plugins"]});
+                (&BUNDLE, json!({"routes": [route]}))
+            } else if has("permissions") {
+                let module = json!({"name": "m", "source": "", "permissions": part["permissions"]});
+                (&BUNDLE, json!({"modules": [module]}))
+            } else if Kind::ALL.iter().any(|kind| has(kind.plural())) {
+                (&BUNDLE, part)
+            } else {
+                part["version"] = 1.into();
+                (&CONFIG, part)
+            };
+            checked += 1;
+            let errors = errors(schema, &whole).into_iter();
+            found.extend(errors.map(|error| format!("{}:{line}: {error}", page.display())));
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+    assert!(checked > 30, "only {checked} examples were found");
+}
+
+/// It refers to itself, and has a type with the name of one of DGate's.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[allow(dead_code, reason = "only its schema matters")]
+struct TenantConfig {
+    protocol: Protocol,
+    #[serde(default)]
+    children: Vec<TenantConfig>,
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+enum Protocol {
+    Pigeon,
+}
+
+struct Tenant;
+
+#[plugin]
+impl Plugin for Tenant {
+    const NAME: &'static str = "tenant";
+    type Config = TenantConfig;
+    fn new(_: TenantConfig, _: &Setup) -> Result<Self, BoxError> {
+        Ok(Self)
+    }
+    async fn request_modifier(&self, _: &Exchange, request: Request) -> Flow<Request> {
+        Ok(request)
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_publishes_the_schemas_with_its_own_plugins() {
+    let builder = DGate::builder().loaded(loaded(json!({}), json!({})));
+    let gateway = TestGateway::serving(builder.plugin::<Tenant>());
+    let bundle = |child: Value| {
+        let config = json!({"protocol": "Pigeon", "children": [child]});
+        let plugins = json!([{"name": "tenant", "config": config}, "request-id"]);
+        json!({"services": [{"name": "s", "urls": ["u"], "protocol": "h2c", "plugins": plugins}]})
+    };
+    let good = bundle(json!({"protocol": "Pigeon"}));
+    assert!(!BUNDLE.is_valid(&good));
+    let served = gateway.admin("GET", "/api/v1/schema/bundle", None).await;
+    let served = validator(&served.json());
+    assert_eq!(errors(&served, &good), [""; 0]);
+    assert!(!served.is_valid(&bundle(json!({"protocol": "h2c"}))));
+    let served = gateway.admin("GET", "/api/v1/schema/config", None).await;
+    assert!(validator(&served.json()).is_valid(&json!({"version": 1, "resources": good})));
+    let unknown = gateway.admin("GET", "/api/v1/schema/bundel", None).await;
+    assert_eq!(unknown.status, 404);
+    assert!(unknown.text().contains("`bundle`"), "{}", unknown.text());
+}
+
+/// Asserts that a response fits the OpenAPI document, also with the fields of a later release.
+#[track_caller]
+fn assert_fits(document: &Value, method: &str, path: &str, status: u16, body: &Value) {
+    let response = &document["paths"][path][method]["responses"][status.to_string()];
+    let mut schema = response["content"]["application/json"]["schema"].clone();
+    assert!(schema.is_object(), "{method} {path}: {status} {body}");
+    schema["components"] = document["components"].clone();
+    let schema = jsonschema::validator_for(&schema).unwrap();
+    let mut later = body.clone();
+    each_object(body, "", &mut |_, pointer| {
+        // Maps with free keys have no fields.
+        if !pointer.contains("/env") {
+            later.pointer_mut(pointer).unwrap()["later"] = 1.into();
+        }
+    });
+    for body in [body, &later] {
+        assert_eq!(errors(&schema, body), [""; 0], "{method} {path}");
+    }
+}
+
+#[tokio::test]
+async fn responses_fit_the_published_schemas() {
+    let mut bundle = yaml(
+        r#"
+namespaces: [{ name: a, plugins: [request-id, { name: compress, config: null }] }]
+secrets: [{ namespace: a, name: a, data: hush }]
+collections: [{ namespace: a, name: a, ttl: 1h }]
+documents: [{ namespace: a, collection: a, id: a, data: null }]
+consumers: [{ namespace: a, name: a, credentials: [{ key: the-key-of-ann }], metadata: { plan: null } }]
+domains: [{ namespace: a, name: a, patterns: [a.test], priority: null }]
+services:
+  - namespace: a
+    name: a
+    urls: ["http://127.0.0.1:9", { url: "http://127.0.0.1:10", weight: 2 }]
+    protocol: h2c
+    timeouts: { idle: none }
+    retry: { attempts: null, on: [reset, 503] }
+    plugins: [{ name: rate-limit, config: { limit: 1, window: 1m } }]
+modules: [{ namespace: a, name: a, env: { A: { secret: a } } }]
+routes: [{ namespace: a, name: a, paths: [/a], modules: [{ name: a, env: { B: b } }], max_body: 1024 }]
+"#,
+    );
+    bundle["modules"][0]["source"] = "export function requestHandler() { return 'a' }".into();
+    let (gateway, document) = (TestGateway::start(json!({})), openapi());
+    let call = async |method: &str, path: &str, body: Option<Value>| {
+        let path = format!("/api/v1/{path}");
+        let reply = gateway.admin(method, &path, body).await;
+        assert_eq!(reply.status, 200, "{method} {path}: {}", reply.text());
+        reply.json()
+    };
+    let applied = call("POST", "apply?owner=team", Some(bundle)).await;
+    assert_fits(&document, "post", "/api/v1/apply", 200, &applied);
+    for kind in Kind::ALL {
+        let (key, names) = match kind {
+            Kind::Namespace => ("a", "{name}"),
+            Kind::Document => ("a/a/a", "{namespace}/{collection}/{id}"),
+            _ => ("a/a", "{namespace}/{name}"),
+        };
+        let mut resource = call("GET", &format!("{kind}/{key}"), None).await;
+        let schema = call("GET", &format!("schema/{kind}"), None).await;
+        let schema = jsonschema::validator_for(&schema).unwrap();
+        assert_eq!(errors(&schema, &resource), [""; 0], "{kind}");
+        assert_eq!(
+            errors(&BUNDLE, &json!({kind.plural(): [resource]})),
+            [""; 0]
+        );
+        let path = format!("/api/v1/{kind}/{names}");
+        assert_fits(&document, "get", &path, 200, &resource);
+        let query = match kind {
+            Kind::Document => "?namespace=a&collection=a",
+            _ => "",
+        };
+        let list = call("GET", &format!("{kind}{query}"), None).await;
+        assert_fits(&document, "get", &format!("/api/v1/{kind}"), 200, &list);
+        resource[if kind == Kind::Document {
+            "data"
+        } else {
+            "tags"
+        }] = json!(["new"]);
+        for query in ["?dry_run=true", ""] {
+            let put = call(
+                "PUT",
+                &format!("{kind}/{key}{query}"),
+                Some(resource.clone()),
+            )
+            .await;
+            assert_fits(&document, "put", &path, 200, &put);
+        }
+    }
+    let export = call("GET", "export", None).await;
+    assert_eq!(errors(&BUNDLE, &export), [""; 0]);
+    assert_fits(&document, "get", "/api/v1/export", 200, &export);
+    let deleted = call("DELETE", "route/a/a?dry_run=true", None).await;
+    let route = "/api/v1/route/{namespace}/{name}";
+    assert_fits(&document, "delete", route, 200, &deleted);
+    let revisions = call("GET", "revision?kind=route&key=a/a", None).await;
+    assert_fits(&document, "get", "/api/v1/revision", 200, &revisions);
+}
+
+/// Each of these forms breaks a generator, or the client that it makes.
+#[test]
+fn the_openapi_document_has_only_forms_that_generators_understand() {
+    let (document, mut found) = (openapi(), Vec::new());
+    each_object(&document, "", &mut |part, pointer| {
+        // These are maps by name, and no schemas.
+        if pointer.ends_with("/properties") || pointer.ends_with("/responses") {
+            return;
+        }
+        let has = |keyword: &str| part.get(keyword).is_some();
+        let is_object = part["type"] == "object" || part["type"][0] == "object";
+        let has_fields = has("properties") || has("additionalProperties") || has("anyOf");
+        let forms = [
+            ("a default, which clients send or require", has("default")),
+            (
+                "a title, which replaces the name",
+                has("title") && pointer != "/info",
+            ),
+            ("a constant instead of an enum", has("const")),
+            ("a choice that must be unique", has("oneOf")),
+            ("a closed object", part["additionalProperties"] == false),
+            ("an object that takes no fields", is_object && !has_fields),
+            ("a body in YAML", has("application/yaml")),
+            (
+                "an operation without a tag",
+                has("operationId") && !has("tags"),
+            ),
+        ];
+        let forms = forms.into_iter().filter(|(_, is_there)| *is_there);
+        found.extend(forms.map(|(form, _)| format!("{pointer}: {form}")));
+    });
+    assert!(found.is_empty(), "{found:#?}");
+    let get = &document["paths"]["/api/v1/route/{namespace}/{name}"]["get"];
+    assert_eq!(get["tags"], json!(["route"]));
+    assert!(get["responses"]["304"].is_object() && get["responses"]["403"].is_object());
+}

@@ -1,8 +1,10 @@
 //! Describes the Admin API as OpenAPI 3.1, from the [table of endpoints](super::endpoints) and the JSON Schemas of the
-//! kinds and messages. A test compares the document with `docs/openapi.json`.
+//! kinds and messages. A test compares the document with `docs/openapi.json`, and `tests/node/clients.test.js`
+//! generates clients from it.
 
 mod components;
 mod operation;
+mod portable;
 mod rollouts;
 mod schemas;
 
@@ -11,9 +13,11 @@ use crate::resource::Kind;
 use components::reference;
 use operation::Describer;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 pub(super) fn document(operations: &[Operation]) -> Value {
     let (mut paths, mut describer) = (json!({}), Describer::new());
+    let mut tags = BTreeSet::new();
     for operation in operations.iter().filter(|one| !one.summary.is_empty()) {
         let kinds = match operation.path.starts_with("/api/v1/{kind}") {
             true => Kind::ALL.map(Some).to_vec(),
@@ -21,11 +25,13 @@ pub(super) fn document(operations: &[Operation]) -> Value {
         };
         for kind in kinds {
             let (path, described) = describer.operation(operation, kind);
+            tags.extend(described["tags"][0].as_str().map(str::to_owned));
             paths[path][operation.method.as_str().to_lowercase()] = described;
         }
     }
-    let mut schemas = schemas::schemas();
-    schemas.extend(describer.definitions());
+    let schemas = portable::components(schemas::schemas(describer.definitions()));
+    let tags: Vec<_> = tags.iter().map(|name| json!({"name": name})).collect();
+    let etag = "The revision of the resource or the version of the document, in quotes. Without storage, a suffix follows.";
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -35,6 +41,7 @@ pub(super) fn document(operations: &[Operation]) -> Value {
         },
         "servers": [{"url": "/"}],
         "security": [{}, {"basic": []}, {"key": []}, {"bearer": []}],
+        "tags": tags,
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -45,7 +52,7 @@ pub(super) fn document(operations: &[Operation]) -> Value {
             },
             "headers": {
                 "revision": {"description": "The current revision.", "schema": {"type": "integer"}},
-                "etag": {"description": "The last revision that changed the resource, in quotes.", "schema": {"type": "string"}},
+                "etag": {"description": etag, "schema": {"type": "string"}},
             },
             "responses": {
                 "problem": {

@@ -1,15 +1,19 @@
 //! Describes one entry of the table: its parameters, its body and its responses.
 
-use super::components::{component, names, reference};
+use super::components::{names, reference};
+use super::portable;
 use crate::admin::API;
 use crate::admin::endpoint::{Access, Content, Operation, Shape};
 use crate::admin::messages::Page;
 use crate::config::NAME;
+use crate::config::schema::name_of;
 use crate::resource::Kind;
 use http::{Method, StatusCode};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
+
+const JSON: &str = "application/json";
 
 /// The possible errors of all writes.
 const WRITE: &[u16] = &[400, 403, 404, 409, 412, 413, 422, 503, 507];
@@ -58,42 +62,20 @@ impl Describer {
         if has_etag || path.ends_with("{change}") {
             parameters.extend(preconditions(&operation.method));
         }
+        if operation.name == "LIST_REVISIONS" {
+            let words = "For a stream: the last revision that the client has received.";
+            parameters.push(header("Last-Event-ID", words));
+        }
         let makes_revision = operation.method != Method::GET && kind != Some(Kind::Document);
         if operation.path.ends_with("{key}") && makes_revision {
             let words = "Comment for the revision, percent-encoded.";
-            let (name, schema) = ("X-DGate-Message", json!({"type": "string"}));
-            parameters.push(
-                json!({"name": name, "in": "header", "description": words, "schema": schema}),
-            );
+            parameters.push(header("X-DGate-Message", words));
         }
-        let problem = json!({"$ref": "#/components/responses/problem"});
-        let mut responses = json!({"default": problem});
-        for &(status, content) in &operation.responses {
-            let response = &mut responses[status.to_string()];
-            let reason = StatusCode::from_u16(status).ok();
-            response["description"] = json!(reason.and_then(|s| s.canonical_reason()));
-            add_content(response, content, kind, &mut self.responses);
-            if path.starts_with(API) {
-                response["headers"]["X-DGate-Revision"] =
-                    json!({"$ref": "#/components/headers/revision"});
-            }
-            if has_etag && status != 204 {
-                response["headers"]["ETag"] = json!({"$ref": "#/components/headers/etag"});
-            }
-        }
-        let usual: &[u16] = match access {
-            Access::Write => WRITE,
-            _ if path.contains('{') => &[400, 404],
-            _ if path.starts_with(API) => &[400],
-            _ => &[],
-        };
-        let errors = operation.errors.unwrap_or(usual).iter();
-        for status in errors.chain((access != Access::Public).then_some(&401)) {
-            responses[status.to_string()] = problem.clone();
-        }
+        let responses = self.responses(operation, kind, &path, has_etag);
         let mut described = json!({
             "operationId": of_kind(&operation.name.to_lowercase()),
             "summary": of_kind(operation.summary),
+            "tags": [tag(&path)],
             "parameters": parameters,
             "responses": responses,
         });
@@ -107,33 +89,120 @@ impl Describer {
         }
         (path, described)
     }
+
+    fn responses(
+        &mut self,
+        operation: &Operation,
+        kind: Option<Kind>,
+        path: &str,
+        has_etag: bool,
+    ) -> Value {
+        let problem = json!({"$ref": "#/components/responses/problem"});
+        let mut responses = json!({"default": problem});
+        let not_modified = has_etag && operation.method == Method::GET;
+        let not_modified = not_modified.then_some((304, Content::Empty));
+        for (status, content) in operation.responses.iter().copied().chain(not_modified) {
+            let response = &mut responses[status.to_string()];
+            if response.is_null() {
+                let reason = StatusCode::from_u16(status).ok();
+                response["description"] = json!(reason.and_then(|s| s.canonical_reason()));
+            }
+            add_content(response, content, kind, &mut self.responses);
+            // The dry run of a DELETE has no other response with this status.
+            if status == 200 && operation.rules.has_dry_run && operation.method != Method::DELETE {
+                add_dry_run(response, content);
+            }
+            if path.starts_with(API) {
+                response["headers"]["X-DGate-Revision"] =
+                    json!({"$ref": "#/components/headers/revision"});
+            }
+            if has_etag && operation.method != Method::DELETE {
+                response["headers"]["ETag"] = json!({"$ref": "#/components/headers/etag"});
+            }
+        }
+        let access = operation.rules.access;
+        let usual: &[u16] = match access {
+            Access::Write => WRITE,
+            _ if path.contains('{') => &[400, 404],
+            _ if path.starts_with(API) => &[400],
+            _ => &[],
+        };
+        let of_access: &[u16] = match access {
+            Access::Public => &[],
+            _ => &[401, 403],
+        };
+        for status in operation.errors.unwrap_or(usual).iter().chain(of_access) {
+            responses[status.to_string()] = problem.clone();
+        }
+        responses
+    }
 }
 
-fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut SchemaGenerator) {
-    const JSON: &str = "application/json";
-    let (media, shape) = match content {
-        Content::Empty => return,
-        Content::Json(shape) => (vec![JSON], shape),
-        Content::JsonOrYaml(shape) => (vec![JSON, "application/yaml"], shape),
-        Content::MergePatch => (vec![JSON, "application/merge-patch+json"], Shape::Object),
-        Content::Other(media) => {
-            to["content"][media] = match media.starts_with("text/") {
-                true => json!({"schema": {"type": "string"}}),
-                false => json!({}),
-            };
-            return;
-        }
-    };
-    for media in media {
-        to["content"][media]["schema"] = schema(shape, kind, types);
+/// The group of an operation, which generators make a module of: the kind, or the other subject of its path.
+fn tag(path: &str) -> &'static str {
+    let subject = path
+        .strip_prefix(API)
+        .and_then(|rest| rest.split('/').nth(1));
+    let others = ["cache", "certificate", "cluster", "revision", "rollout"];
+    let mut tags = Kind::ALL.map(Kind::singular).into_iter().chain(others);
+    match subject {
+        Some("rollback") => "revision",
+        Some("apply" | "export") => "bundle",
+        _ => tags.find(|tag| subject == Some(tag)).unwrap_or("gateway"),
     }
+}
+
+/// Describes a body or a response. If it can be JSON, other formats are only named in the description: a generator
+/// would warn about them, or give each result the type "object or text".
+fn add_content(to: &mut Value, content: Content, kind: Option<Kind>, types: &mut SchemaGenerator) {
+    let mention = |to: &mut Value, media: &str| {
+        let words = to["description"].as_str().map(|words| format!("{words}. "));
+        to["description"] = format!("{}Also as `{media}`.", words.unwrap_or_default()).into();
+    };
+    match content {
+        Content::Empty => {}
+        Content::Json(shape) => to["content"][JSON]["schema"] = schema(shape, kind, types),
+        Content::JsonOrYaml(shape) => {
+            to["content"][JSON]["schema"] = schema(shape, kind, types);
+            mention(to, "application/yaml");
+        }
+        Content::MergePatch => {
+            to["content"][JSON]["schema"] = reference("MergePatch");
+            mention(to, "application/merge-patch+json");
+        }
+        Content::Other(media) if to["content"].get(JSON).is_some() => mention(to, media),
+        Content::Other(media) => {
+            to["content"][media]["schema"] = match media.starts_with("text/") {
+                true => json!({"type": "string"}),
+                false => json!({"type": "string", "format": "binary"}),
+            };
+        }
+    }
+    if let Some(schema) = to.pointer_mut("/content/application~1json/schema") {
+        portable::schema(schema);
+    }
+}
+
+/// Adds the result of a dry run to a response with the status 200.
+fn add_dry_run(response: &mut Value, content: Content) {
+    let applied = reference("Applied");
+    let schema = &mut response["content"][JSON]["schema"];
+    if *schema == applied {
+        return;
+    }
+    // Clients take the first choice whose required fields are present, and some kinds require none.
+    *schema = match content {
+        Content::Json(Shape::Resource) => json!({"anyOf": [applied, schema]}),
+        _ => json!({"anyOf": [schema, applied]}),
+    };
+    response["description"] = "OK. A dry run returns `Applied`.".into();
 }
 
 fn schema(shape: Shape, kind: Option<Kind>, types: &mut SchemaGenerator) -> Value {
     match (shape, kind) {
         (Shape::Typed(describe), _) => describe(types).to_value(),
         (Shape::Named(name), _) => reference(name),
-        (Shape::Resource, Some(kind)) => reference(&component(kind)),
+        (Shape::Resource, Some(kind)) => reference(&name_of(kind)),
         (Shape::Resource | Shape::Object, _) => json!({"type": "object"}),
         (Shape::PageOf(item), _) => {
             let mut page = types.subschema_for::<Page<Value>>().to_value();
@@ -152,6 +221,11 @@ fn path_parameters(path: &str) -> Vec<Value> {
             }
             "id" if path.contains("{name}") => json!({"type": "string", "minLength": 1}),
             "id" => json!({"type": "integer", "minimum": 1}),
+            "kind" if path.contains("/schema/") => {
+                let kinds = Kind::ALL.map(Kind::singular).into_iter();
+                let names: Vec<_> = kinds.chain(["bundle", "config"]).collect();
+                json!({"type": "string", "enum": names})
+            }
             "kind" => json!({"type": "string", "enum": Kind::ALL.map(Kind::singular)}),
             _ => json!({"type": "string", "pattern": NAME}),
         };
@@ -182,26 +256,36 @@ fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
         let words = schema.remove("description");
         schema.remove("default");
         // A parameter is left out, never null.
+        if let Some([Value::Object(own), _]) = field["anyOf"].as_array().map(Vec::as_slice)
+            && field["anyOf"][1]["type"] == "null"
+        {
+            schema.clone_from(own);
+        }
         if let Some(first) = field["type"].get(0) {
             schema.insert("type".to_owned(), first.clone());
         }
         if let Some(Value::Array(values)) = schema.get_mut("enum") {
             values.retain(|value| !value.is_null());
         }
+        let mut schema = schema.into();
+        portable::schema(&mut schema);
         json!({"name": name, "in": "query", "description": words, "schema": schema})
     };
     fields.map(parameter).collect()
 }
 
+fn header(name: &str, words: &str) -> Value {
+    json!({"name": name, "in": "header", "description": words, "schema": {"type": "string"}})
+}
+
 fn preconditions(method: &Method) -> impl Iterator<Item = Value> {
-    let header = |name: &str, words: &str, pattern: &str| {
-        let schema = json!({"type": "string", "pattern": pattern});
-        json!({"name": name, "in": "header", "description": words, "schema": schema})
-    };
     let words = "An `ETag` or `*`. Fails with 412 if it does not match.";
-    let if_match =
-        (method != Method::GET).then(|| header("If-Match", words, r#"^("[0-9]{1,19}"|\*)$"#));
-    let words = "`*`: fails with 412 if the resource exists.";
-    let if_none_match = (method == Method::PUT).then(|| header("If-None-Match", words, r"^\*$"));
+    let if_match = (method != Method::GET).then(|| header("If-Match", words));
+    let if_none_match = match *method {
+        Method::GET => Some("An `ETag`. The response is 304 if it matches."),
+        Method::PUT => Some("`*`: fails with 412 if the resource exists."),
+        _ => None,
+    };
+    let if_none_match = if_none_match.map(|words| header("If-None-Match", words));
     if_match.into_iter().chain(if_none_match)
 }

@@ -1,15 +1,16 @@
 //! The schemas of rollouts.
 
-use super::components::{hoisted, reference};
+use super::components::{list_of, reference};
+use crate::config::schema::Definitions;
 use crate::config::schema_of;
 use crate::resource::rollout::Settings;
 use serde_json::{Map, Value, json};
 
-pub(super) fn add_schemas(all: &mut Map<String, Value>) {
-    let mut new = hoisted(&schema_of::<Settings>(), "Rollout", all);
+pub(super) fn add_schemas(all: &mut Definitions) {
+    let mut new = all.hoist("NewRollout", &schema_of::<Settings>());
     let number = json!({"type": "integer"});
     let time = json!({"type": "string", "format": "date-time"});
-    let objects = json!({"type": "array", "items": {"type": "object"}});
+    let (changes, warnings) = (list_of("Change"), list_of("ChangeWarning"));
     let mut figures = json!({
         "type": "object",
         "description": "The figures of one version in the current step, over all nodes.",
@@ -41,7 +42,7 @@ pub(super) fn add_schemas(all: &mut Map<String, Value>) {
             "detail": {"type": "string", "description": "A phrase that follows `waits for`."},
         },
     });
-    let rollouts = json!({"type": "array", "items": reference("Rollout")});
+    let rollouts = list_of("Rollout");
     let rolled_out = json!({
         "type": "object",
         "description": "`changes` were committed without a rollout. `rollouts` have the other changes, and `started` has the \
@@ -49,11 +50,11 @@ pub(super) fn add_schemas(all: &mut Map<String, Value>) {
         "required": ["revision", "changes", "rollouts", "started", "aborted"],
         "properties": {
             "revision": number,
-            "changes": objects,
+            "changes": changes,
             "rollouts": rollouts,
             "started": {"type": "array", "items": number},
             "aborted": rollouts,
-            "warnings": objects,
+            "warnings": warnings,
         },
     });
     let own = json!({
@@ -70,7 +71,7 @@ pub(super) fn add_schemas(all: &mut Map<String, Value>) {
         "base_revision": number,
         "revision": {"type": ["integer", "null"]},
         "reason": {"type": ["string", "null"]},
-        "changes": objects,
+        "changes": changes,
         "notifications": {
             "type": ["object", "null"],
             "description": "The numbers of its notifications. Null without `notify`.",
@@ -93,9 +94,8 @@ pub(super) fn add_schemas(all: &mut Map<String, Value>) {
         .collect();
     properties.remove("notify");
     let required: Vec<_> = properties.keys().cloned().collect();
-    properties.insert("warnings".to_owned(), objects);
+    properties.insert("warnings".to_owned(), warnings);
     let rollout = json!({"type": "object", "required": required, "properties": properties});
-    new["title"] = "NewRollout".into();
     new["properties"]["changes"] = reference("Bundle");
     new["required"] = json!(["changes"]);
     let schemas = [
@@ -104,5 +104,7 @@ pub(super) fn add_schemas(all: &mut Map<String, Value>) {
         ("RolledOut", rolled_out),
         ("Rollout", rollout),
     ];
-    all.extend(schemas.map(|(name, schema)| (name.to_owned(), schema)));
+    for (name, schema) in schemas {
+        all.insert(name, schema);
+    }
 }

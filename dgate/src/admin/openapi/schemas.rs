@@ -1,64 +1,79 @@
 //! The components: the JSON Schemas of the kinds, and of the other JSON that the control plane writes.
 
-use super::components::{component, hoisted, names, reference};
+use super::components::{SCHEMAS, list_of, names, reference};
+use crate::config::schema::{Definitions, name_of, with_read_only};
 use crate::config::schema_of;
-use crate::resource::{Consumer, Increment, Kind, READ_ONLY};
+use crate::resource::{Consumer, Increment, Kind};
+use dgate_core::Registry;
 use serde_json::{Map, Value, json};
 
-/// All components that are not generated from a message.
-pub(super) fn schemas() -> Map<String, Value> {
-    let mut all = Map::new();
-    let increment = hoisted(&schema_of::<Increment>(), "Increment", &mut all);
-    all.insert("Increment".to_owned(), increment);
-    let mut lists = Map::new();
-    for kind in Kind::ALL {
-        let name = component(kind);
-        let mut schema = hoisted(&kind.schema(), &name, &mut all);
-        let mut item = json!({"allOf": [reference(&name)]});
-        if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
-            // The path already contains these fields, so only items of a bundle require them.
-            let (named, other) = std::mem::take(required).into_iter().partition(|field| {
-                field
-                    .as_str()
-                    .is_some_and(|f| names(kind).contains(&format!("{{{f}}}")))
-            });
-            *required = other;
-            let named: Vec<Value> = named;
-            item["required"] = named.into();
-        }
-        let read_only = READ_ONLY.iter().chain(
-            // The version of a document.
-            (kind.singular() == "document").then_some(&"version"),
-        );
-        for field in read_only {
-            let shape = match *field {
-                "revision" | "version" => json!({"type": "integer", "readOnly": true}),
-                "warnings" => {
-                    json!({"type": "array", "items": {"type": "object"}, "readOnly": true})
-                }
-                _ => json!({"type": "string", "format": "date-time", "readOnly": true}),
-            };
-            let properties = &mut schema["properties"];
-            if properties.get(*field).is_none() {
-                properties[*field] = shape;
-            }
-        }
-        lists.insert(
-            kind.plural().to_owned(),
-            json!({"type": "array", "items": item}),
-        );
-        all.insert(name, schema);
-    }
-    let new = hoisted(&Consumer::wanted_schema(), "NewCredential", &mut all);
-    all.insert("NewCredential".to_owned(), new);
-    super::rollouts::add_schemas(&mut all);
-    let bundle = json!({"type": "object", "properties": lists, "additionalProperties": false});
-    all.insert("Bundle".to_owned(), bundle);
+/// All components. `messages` has those that are generated from a message.
+pub(super) fn schemas(messages: Map<String, Value>) -> Map<String, Value> {
+    let mut all = Definitions::new(SCHEMAS);
     let Value::Object(answers) = answers() else {
         unreachable!("an object is written below")
     };
-    all.extend(answers);
-    all
+    for (name, schema) in messages.into_iter().chain(answers) {
+        all.insert(&name, schema);
+    }
+    let increment = all.hoist("Increment", &schema_of::<Increment>());
+    all.insert("Increment", increment);
+    let mut lists = Map::new();
+    for kind in Kind::ALL {
+        let name = name_of(kind);
+        let mut schema = all.hoist(&name, &with_read_only(kind));
+        if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
+            // The path already contains these fields.
+            let is_in_path = |field: &str| names(kind).contains(&format!("{{{field}}}"));
+            required.retain(|field| !field.as_str().is_some_and(is_in_path));
+        }
+        if let Some(warnings) = schema.pointer_mut("/properties/warnings/items") {
+            *warnings = reference("ChangeWarning");
+        }
+        all.insert(&name, schema);
+        lists.insert(kind.plural().to_owned(), list_of(&name));
+    }
+    let words =
+        "Resources by kind. Each needs its `name`, and a document its `collection` and `id`.";
+    let bundle = json!({"type": "object", "description": words, "properties": lists});
+    all.insert("Bundle", bundle);
+    let new = all.hoist("NewCredential", &Consumer::wanted_schema());
+    all.insert("NewCredential", new);
+    super::rollouts::add_schemas(&mut all);
+    add_plugins(&mut all);
+    all.into_map()
+}
+
+/// Describes an entry of `plugins` in its long form, which is the only one in responses.
+fn add_plugins(all: &mut Definitions) {
+    #[cfg(feature = "plugins")]
+    let plugins: Registry = crate::plugins::built_in();
+    #[cfg(not(feature = "plugins"))]
+    let plugins = Registry::default();
+    // The first choice fits every plugin, also those of other programs and later releases. Clients read a configuration
+    // as that one, and do not mistake it for that of another plugin.
+    let any = json!({"type": "object", "description": "The configuration of any plugin."});
+    let mut choices = vec![all.insert("PluginConfig", any)];
+    choices.extend(
+        all.add_plugins(&plugins)
+            .into_iter()
+            .map(|(_, config)| config),
+    );
+    choices.push(json!({"type": "null"}));
+    let plugin = json!({
+        "type": "object",
+        "description": "A plugin by name, with its configuration.",
+        "required": ["name"],
+        "properties": {
+            "name": {"type": "string", "description": "Name of the plugin."},
+            "config": {
+                "description": "Configuration of the plugin. `RateLimitPluginConfig` has the fields of `rate-limit`, and so on.",
+                "anyOf": choices,
+                "additionalProperties": true,
+            },
+        },
+    });
+    all.insert("PluginUse", plugin);
 }
 
 /// The schemas of the other responses.
@@ -72,18 +87,28 @@ fn answers() -> Value {
             "op": {"type": "string", "enum": ["create", "update", "delete"]},
             "kind": text(),
             "key": text(),
-            "before": {"type": ["object", "null"]},
-            "after": {"type": ["object", "null"]},
+            "before": {"type": ["object", "null"], "description": "The resource before the change, in a dry run or a revision."},
+            "after": {"type": ["object", "null"], "description": "The resource after the change."},
         },
     });
     json!({
+        "Change": change,
+        "ChangeWarning": {
+            "type": "object",
+            "required": ["kind", "key", "detail"],
+            "properties": {"kind": text(), "key": text(), "detail": text()},
+        },
+        "MergePatch": {
+            "type": "object",
+            "description": "The fields that change (RFC 7396). `null` resets a field.",
+        },
         "Applied": {
             "type": "object",
             "required": ["revision", "changes"],
             "properties": {
                 "revision": number(),
-                "changes": {"type": "array", "items": change},
-                "warnings": {"type": "array", "items": {"type": "object"}},
+                "changes": list_of("Change"),
+                "warnings": list_of("ChangeWarning"),
             },
         },
         "Revision": {
@@ -96,14 +121,21 @@ fn answers() -> Value {
                 "message": text(),
                 "rollout": {"type": "integer", "description": "The rollout that the revision completed."},
                 "change_count": number(),
-                "changes": {"type": "array", "items": change},
+                "changes": list_of("Change"),
             },
         },
         "Incremented": {
             "type": "object",
             "required": ["namespace", "collection", "id", "data", "version", "value"],
             "description": "The fields of the document, and `value`.",
-            "properties": {"value": {"type": "integer", "description": "The new value of the counter."}},
+            "properties": {
+                "namespace": text(),
+                "collection": text(),
+                "id": text(),
+                "data": {},
+                "version": number(),
+                "value": {"type": "integer", "description": "The new value of the counter."},
+            },
         },
         "Problem": {
             "type": "object",
@@ -120,7 +152,11 @@ fn answers() -> Value {
                     "required": ["pointer", "detail"],
                     "properties": {"pointer": text(), "detail": text()},
                 }},
-                "referrers": {"type": "array", "items": {"type": "object"}},
+                "referrers": {"type": "array", "items": {
+                    "type": "object",
+                    "required": ["kind", "key"],
+                    "properties": {"kind": text(), "key": text()},
+                }},
                 "current_revision": number(),
                 "auth": {"type": "string", "enum": ["key", "basic", "jwt"]},
             },

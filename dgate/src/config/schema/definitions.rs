@@ -1,0 +1,111 @@
+//! Joins the `$defs` of several schemas, which have been generated separately, to one map.
+
+use super::walk::walk;
+use super::{name_of, type_name};
+use crate::resource::Kind;
+use dgate_core::Registry;
+use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeMap;
+
+/// Schemas by name.
+pub(crate) struct Definitions {
+    /// The start of a reference, such as `#/$defs/`.
+    location: &'static str,
+    all: Map<String, Json>,
+}
+
+impl Definitions {
+    pub(crate) fn new(location: &'static str) -> Self {
+        let all = Map::new();
+        Self { location, all }
+    }
+
+    pub(crate) fn into_map(self) -> Map<String, Json> {
+        self.all
+    }
+
+    /// Adds a schema without `$defs`, and returns a reference to it.
+    pub(crate) fn insert(&mut self, name: &str, schema: Json) -> Json {
+        self.all.insert(name.to_owned(), schema);
+        json!({"$ref": format!("{}{name}", self.location)})
+    }
+
+    /// Takes the `$defs` of the schema `root`, and returns the rest. A definition whose name is in use for something
+    /// else gets `root` as a prefix.
+    pub(crate) fn hoist(&mut self, root: &str, schema: &Json) -> Json {
+        self.take(root, None, schema)
+    }
+
+    /// Adds the configuration of each plugin, such as `RateLimitPluginConfig`. Returns the names of the plugins, each
+    /// with a reference.
+    pub(crate) fn add_plugins(&mut self, plugins: &Registry) -> Vec<(&'static str, Json)> {
+        let mut added = Vec::new();
+        for plugin in plugins.names().filter_map(|name| plugins.get(name)) {
+            let prefix = type_name(plugin.name());
+            let root = self.free(&format!("{prefix}PluginConfig"));
+            let schema = self.take(&root, Some(&prefix), plugin.schema());
+            added.push((plugin.name(), self.insert(&root, schema)));
+        }
+        added
+    }
+
+    /// With `prefix`, all new definitions get it, so that their names do not depend on the other plugins.
+    fn take(&mut self, root: &str, prefix: Option<&str>, schema: &Json) -> Json {
+        let mut schema = schema.clone();
+        let defs = schema.as_object_mut().and_then(|rules| {
+            rules.remove("$schema");
+            rules.remove("title");
+            rules.remove("$defs")
+        });
+        let defs = match defs {
+            Some(Json::Object(defs)) => defs,
+            _ => Map::new(),
+        };
+        let kinds = Kind::ALL.map(name_of);
+        let mut renamed = BTreeMap::new();
+        // A definition also differs from a known one if it refers to one that has been renamed.
+        while let Some(name) = defs.iter().find_map(|(name, def)| {
+            let needs_prefix = match self.all.get(name) {
+                Some(known) => *known != self.redirected(def.clone(), root, &renamed),
+                None => prefix.is_some() || kinds.contains(name),
+            };
+            (needs_prefix && !renamed.contains_key(name)).then_some(name)
+        }) {
+            let new = self.free(&format!("{}{name}", prefix.unwrap_or(root)));
+            // Reserves the name.
+            self.all.insert(new.clone(), Json::Null);
+            renamed.insert(name.clone(), new);
+        }
+        for (name, def) in defs {
+            let def = self.redirected(def, root, &renamed);
+            self.insert(renamed.get(&name).unwrap_or(&name), def);
+        }
+        self.redirected(schema, root, &renamed)
+    }
+
+    /// The name, with a number if it is in use.
+    fn free(&self, name: &str) -> String {
+        let (mut free, mut number) = (name.to_owned(), 1);
+        while self.all.contains_key(&free) {
+            number += 1;
+            free = format!("{name}{number}");
+        }
+        free
+    }
+
+    /// Changes the references in a part of the schema `root` to their new places.
+    fn redirected(&self, mut part: Json, root: &str, renamed: &BTreeMap<String, String>) -> Json {
+        walk(&mut part, &mut |rules| {
+            let Some(Json::String(target)) = rules.get_mut("$ref") else {
+                return;
+            };
+            if let Some(name) = target.strip_prefix("#/$defs/") {
+                let name = renamed.get(name).map_or(name, String::as_str);
+                *target = format!("{}{name}", self.location);
+            } else if let Some(pointer) = target.strip_prefix('#') {
+                *target = format!("{}{root}{pointer}", self.location);
+            }
+        });
+        part
+    }
+}

@@ -1,0 +1,120 @@
+//! Makes a schema accept what DGate replaces or ignores before it validates: variables, and `null` in optional fields.
+
+use super::walk::{types, walk, walk_values};
+use serde_json::{Map, Value as Json, json};
+
+/// Keywords that accept every value. Editors show them, so they stay outside of a choice.
+const ANNOTATIONS: [&str; 7] = [
+    "title",
+    "description",
+    "default",
+    "examples",
+    "deprecated",
+    "readOnly",
+    "writeOnly",
+];
+
+/// Allows `null` in each field that is not required.
+pub(super) fn allow_nulls(root: &mut Json) {
+    walk_values(root, &mut |rules| {
+        let required = rules.get("required").and_then(Json::as_array).cloned();
+        let required = required.unwrap_or_default();
+        let fields = rules.get_mut("properties").and_then(Json::as_object_mut);
+        for (name, field) in fields.into_iter().flatten() {
+            if let Json::Object(field) = field
+                && !required.iter().any(|required| required == name)
+            {
+                allow_null(field);
+            }
+        }
+    });
+}
+
+fn allow_null(rules: &mut Map<String, Json>) {
+    let others = ["$ref", "const", "enum", "allOf", "anyOf", "oneOf", "not"];
+    let mut names = types(rules);
+    if names.is_empty() || others.iter().any(|keyword| rules.contains_key(*keyword)) {
+        add_choice(rules, json!({"type": "null"}));
+    } else if !names.contains(&"null") {
+        names.push("null");
+        let names = json!(names);
+        rules.insert("type".to_owned(), names);
+    }
+}
+
+/// Allows a text with `${…}` in the place of each text, number and boolean.
+pub(super) fn allow_variables(root: &mut Json) {
+    let variable = json!({"$ref": "#/$defs/Variable"});
+    walk_values(root, &mut |rules| {
+        // A variable, like `null`, may fit several choices.
+        if !rules.contains_key("anyOf")
+            && let Some(choices) = rules.remove("oneOf")
+        {
+            rules.insert("anyOf".to_owned(), choices);
+        }
+        for (keyword, value) in rules.iter_mut() {
+            let places = match (keyword.as_str(), value) {
+                ("properties" | "patternProperties" | "$defs", Json::Object(all)) => {
+                    all.values_mut().collect()
+                }
+                ("prefixItems", Json::Array(all)) => all.iter_mut().collect(),
+                ("items" | "additionalProperties", one) => vec![one],
+                _ => Vec::new(),
+            };
+            for place in places.into_iter().filter_map(Json::as_object_mut) {
+                if restricts_scalars(place) {
+                    add_choice(place, variable.clone());
+                }
+            }
+        }
+    });
+    root["$defs"]["Variable"] = json!({
+        "type": "string",
+        "pattern": r"\$\{.+\}",
+        "description": "A value with a variable, such as `${NAME}` or `${NAME:-default}`.",
+    });
+}
+
+/// Whether a schema accepts texts, numbers or booleans, but not every text. A reference does not count, because its
+/// target allows variables itself.
+fn restricts_scalars(rules: &Map<String, Json>) -> bool {
+    let names = types(rules);
+    let has = |keywords: &[&str]| keywords.iter().any(|keyword| rules.contains_key(*keyword));
+    let choices = ["allOf", "anyOf"].iter();
+    let choices = choices.filter_map(|keyword| rules.get(*keyword)?.as_array());
+    let mut choices = choices.flatten().filter_map(Json::as_object);
+    let is_scalar = |name: &&str| matches!(*name, "integer" | "number" | "boolean");
+    has(&["const", "enum", "pattern", "minLength", "maxLength"])
+        || match names.contains(&"string") {
+            true => has(&["not"]),
+            false => names.iter().any(is_scalar),
+        }
+        || choices.any(restricts_scalars)
+}
+
+/// Makes a schema also accept what `choice` accepts.
+fn add_choice(rules: &mut Map<String, Json>, choice: Json) {
+    let is_annotation = |(keyword, _): &(String, Json)| ANNOTATIONS.contains(&keyword.as_str());
+    let (annotations, mut own): (Map<_, _>, Map<_, _>) =
+        std::mem::take(rules).into_iter().partition(is_annotation);
+    *rules = annotations;
+    if own.is_empty() {
+        return;
+    }
+    let is_choice = own.len() == 1;
+    let mut choices = match own.get_mut("anyOf") {
+        Some(Json::Array(choices)) if is_choice => std::mem::take(choices),
+        _ => vec![own.into()],
+    };
+    if !choices.contains(&choice) {
+        choices.push(choice);
+    }
+    rules.insert("anyOf".to_owned(), choices.into());
+}
+
+/// Removes what only DGate's validator knows. Strict validators refuse a schema with an unknown format or keyword.
+pub(super) fn keep_standard_keywords(root: &mut Json) {
+    walk(root, &mut |rules| {
+        rules.retain(|keyword, _| keyword != "format" && !keyword.starts_with("x-"));
+    });
+}

@@ -1,0 +1,175 @@
+//! The JSON Schemas that DGate publishes: of a bundle, of the configuration file and of one resource.
+//!
+//! The validator sees a file after its variables and file references have been replaced, and without the fields that
+//! are ignored. An editor sees the file as it is written. So these schemas start with those of the validator, and add
+//! what is handled before it.
+
+mod definitions;
+mod lenient;
+mod walk;
+
+pub(crate) use definitions::Definitions;
+pub(crate) use walk::{types, walk};
+
+use super::Config;
+use super::files::FIELDS;
+use crate::input::schema_of;
+use crate::resource::Kind;
+use dgate_core::Registry;
+use serde_json::{Map, Value as Json, json};
+
+const DRAFT: &str = "https://json-schema.org/draft/2020-12/schema";
+const DEFS: &str = "#/$defs/";
+
+/// The schema of a bundle, with the configurations of these plugins.
+pub(crate) fn bundle(plugins: &Registry) -> Json {
+    let mut all = Definitions::new(DEFS);
+    let root = lists(&mut all);
+    file("DGate bundle", root, all, plugins)
+}
+
+/// The schema of the configuration file, with the configurations of these plugins.
+pub(crate) fn config(plugins: &Registry) -> Json {
+    let mut all = Definitions::new(DEFS);
+    let mut resources = lists(&mut all);
+    let mut root = all.hoist("Config", &schema_of::<Config>());
+    let field = &mut root["properties"]["resources"];
+    resources["description"] = field["description"].take();
+    add_ignored_fields(&mut resources);
+    *field = resources;
+    file("DGate configuration", root, all, plugins)
+}
+
+/// The schema of one resource as the Admin API takes it, which includes what it returns.
+pub(crate) fn resource(kind: Kind) -> Json {
+    let mut schema = with_read_only(kind);
+    lenient::allow_nulls(&mut schema);
+    schema
+}
+
+/// The schema of a kind with the fields that the gateway adds to a resource.
+pub(crate) fn with_read_only(kind: Kind) -> Json {
+    let field = |kind: &str, words: &str| json!({"type": kind, "description": words});
+    let time = |words: &str| json!({"type": "string", "format": "date-time", "description": words});
+    let text = json!({"type": "string"});
+    let warnings = json!({
+        "type": "array",
+        "description": "The warnings of a write, in its response.",
+        "items": {"type": "object", "properties": {"kind": text, "key": text, "detail": text}},
+    });
+    let owner = "The pipeline or file that declares the resource.";
+    let mut fields = vec![
+        (
+            "revision",
+            field("integer", "The revision of the last change."),
+        ),
+        ("created_at", time("The time of the creation.")),
+        ("updated_at", time("The time of the last change.")),
+        (
+            "updated_by",
+            field("string", "The author of the last change."),
+        ),
+        ("owner", field("string", owner)),
+        ("warnings", warnings),
+    ];
+    if kind == Kind::Document {
+        fields.push(("version", field("integer", "Increases with each write.")));
+    }
+    let mut schema = Json::clone(&kind.schema());
+    for (name, mut field) in fields {
+        field["readOnly"] = true.into();
+        schema["properties"][name] = field;
+    }
+    schema
+}
+
+/// The name of a kind's schema, such as `Service`.
+pub(crate) fn name_of(kind: Kind) -> String {
+    type_name(kind.singular())
+}
+
+/// Converts words to the name of a type: `rate-limit` becomes `RateLimit`.
+pub(crate) fn type_name(words: &str) -> String {
+    let words = words.split(|c: char| !c.is_ascii_alphanumeric());
+    let capital = |word: &str| word[..1].to_ascii_uppercase() + &word[1..];
+    words.filter(|word| !word.is_empty()).map(capital).collect()
+}
+
+/// Adds the kinds to the definitions, and returns the schema of a map with a list of each.
+fn lists(all: &mut Definitions) -> Json {
+    let mut lists = Map::new();
+    for kind in Kind::ALL {
+        let name = name_of(kind);
+        let mut schema = all.hoist(&name, &with_read_only(kind));
+        add_file_fields(kind, &mut schema);
+        let words = schema["description"].clone();
+        let list =
+            json!({"type": "array", "description": words, "items": all.insert(&name, schema)});
+        lists.insert(kind.plural().to_owned(), list);
+    }
+    json!({"type": "object", "properties": lists, "additionalProperties": false})
+}
+
+/// Adds `source_file` and the other fields that stand for a text in another file.
+fn add_file_fields(kind: Kind, schema: &mut Json) {
+    for field in FIELDS.iter().filter(|field| field.list == kind.plural()) {
+        let words = format!("The file with `{}`, relative to this file.", field.name);
+        schema["properties"][field.file] = json!({"type": "string", "description": words});
+        if field.required {
+            if let Some(required) = schema["required"].as_array_mut() {
+                required.retain(|name| name != field.name);
+            }
+            schema["anyOf"] = json!([{"required": [field.name]}, {"required": [field.file]}]);
+        }
+    }
+}
+
+/// Adds the fields that DGate ignores at the top of a file or a bundle.
+fn add_ignored_fields(map: &mut Json) {
+    map["properties"]["$schema"] =
+        json!({"type": "string", "description": "The schema for editors. DGate ignores it."});
+    map["patternProperties"]["^x-"] =
+        json!({"description": "A place for YAML anchors. DGate ignores it."});
+}
+
+/// Completes the schema of a file.
+fn file(title: &str, mut root: Json, mut all: Definitions, plugins: &Registry) -> Json {
+    let entry = plugin_use(&mut all, plugins);
+    all.insert("PluginUse", entry);
+    root["$defs"] = all.into_map().into();
+    add_ignored_fields(&mut root);
+    lenient::allow_nulls(&mut root);
+    lenient::allow_variables(&mut root);
+    lenient::keep_standard_keywords(&mut root);
+    root["$schema"] = DRAFT.into();
+    root["title"] = title.into();
+    root
+}
+
+/// The schema of an entry of `plugins`, whose name selects the schema of its configuration.
+fn plugin_use(all: &mut Definitions, plugins: &Registry) -> Json {
+    let names: Vec<_> = plugins.names().collect();
+    let name = json!({"type": "string", "description": "Name of the plugin.", "enum": names});
+    let mut long = json!({
+        "type": "object",
+        "required": ["name"],
+        "properties": {
+            "name": name,
+            "config": {"type": "object", "description": "Configuration of the plugin. Empty by default."},
+        },
+        "additionalProperties": false,
+    });
+    let cases = all.add_plugins(plugins).into_iter().map(|(name, config)| {
+        json!({
+            "if": {"properties": {"name": {"const": name}}, "required": ["name"]},
+            "then": {"properties": {"config": config}},
+        })
+    });
+    let cases: Vec<_> = cases.collect();
+    if cases.is_empty() {
+        // An empty `enum` or `allOf` is an invalid schema.
+        return false.into();
+    }
+    long["allOf"] = cases.into();
+    json!({"description": "A plugin with its configuration, or only its name.", "anyOf": [name, long]})
+}

@@ -1,0 +1,62 @@
+//! Visits the parts of a JSON Schema. It knows the keywords, so it does not take a default value or a field with the
+//! name of a keyword for a schema.
+
+use serde_json::{Map, Value as Json};
+
+/// Keywords with a schema or a list of schemas that a value must fit.
+const SCHEMAS: [&str; 9] = [
+    "items",
+    "prefixItems",
+    "additionalProperties",
+    "unevaluatedProperties",
+    "allOf",
+    "anyOf",
+    "oneOf",
+    "then",
+    "else",
+];
+
+/// Keywords with schemas by name.
+const MAPS: [&str; 4] = ["properties", "patternProperties", "$defs", "definitions"];
+
+/// Keywords whose schemas do not describe values. If such a schema accepts more, the whole may accept less.
+const CONDITIONS: [&str; 3] = ["if", "not", "propertyNames"];
+
+/// Calls `visit` for a schema and all its parts, the parts first.
+pub(crate) fn walk(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
+    walk_with(schema, &CONDITIONS, visit);
+}
+
+/// Like [`walk`], without conditions.
+pub(super) fn walk_values(schema: &mut Json, visit: &mut impl FnMut(&mut Map<String, Json>)) {
+    walk_with(schema, &[], visit);
+}
+
+fn walk_with(schema: &mut Json, more: &[&str], visit: &mut impl FnMut(&mut Map<String, Json>)) {
+    let Json::Object(rules) = schema else {
+        return;
+    };
+    for (keyword, value) in rules.iter_mut() {
+        let keyword = keyword.as_str();
+        let has_schemas = SCHEMAS.contains(&keyword) || more.contains(&keyword);
+        let parts = match value {
+            Json::Object(parts) if MAPS.contains(&keyword) => parts.values_mut().collect(),
+            Json::Array(parts) if has_schemas => parts.iter_mut().collect(),
+            part if has_schemas => vec![part],
+            _ => Vec::new(),
+        };
+        for part in parts {
+            walk_with(part, more, visit);
+        }
+    }
+    visit(rules);
+}
+
+/// The names in `type`.
+pub(crate) fn types(rules: &Map<String, Json>) -> Vec<&str> {
+    match rules.get("type") {
+        Some(Json::Array(names)) => names.iter().filter_map(Json::as_str).collect(),
+        Some(Json::String(name)) => vec![name],
+        _ => Vec::new(),
+    }
+}
