@@ -42,6 +42,15 @@ pub fn parse(text: &str, format: Format) -> Result<Node, Vec<Diagnostic>> {
     parsed.map_err(|errors| explained(errors, text, format))
 }
 
+/// Like [`parse`] for JSON. The items of `documents` go to `sink` instead of the tree.
+#[cfg(feature = "admin")]
+pub(crate) fn parse_json_into(
+    text: &str,
+    sink: super::tree::Sink<'_>,
+) -> Result<Node, Vec<Diagnostic>> {
+    super::json::parse_into(&super::text::plain_lines(text, false), Some(sink))
+}
+
 /// Like [`parse`], with all YAML documents of the text. Items of `documents` may go to `sink` instead of the tree.
 #[cfg(feature = "cli")]
 pub(crate) fn parse_all(

@@ -17,6 +17,8 @@ mod yaml;
 pub use diagnostic::{Diagnostic, Span, Within, join, steps};
 #[cfg(feature = "cli")]
 pub(crate) use format::parse_all;
+#[cfg(feature = "admin")]
+pub(crate) use format::parse_json_into;
 pub use format::{Format, parse};
 pub use plugin_use::PluginUse;
 pub(crate) use tree::is_extension;

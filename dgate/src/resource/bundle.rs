@@ -1,8 +1,9 @@
 //! Bundles: resources grouped by kind, as in configuration files and `apply`.
 
 use super::{Kind, Spec, check};
-use crate::input::{Diagnostic, Node, Value, is_extension, join, validate_at};
+use crate::input::{Diagnostic, Node, Value, is_extension, validate_at};
 use serde_json::{Map, Value as Json, json};
+use std::collections::HashMap;
 
 /// The resources of a bundle, each with its JSON pointer.
 pub type Bundle = Vec<(Spec, String)>;
@@ -20,41 +21,83 @@ pub fn read_bundle(node: &Node) -> Result<Bundle, Vec<Diagnostic>> {
     let outline = json!({"type": "object", "properties": lists, "additionalProperties": false});
     let mut errors = validate_at(node, &outline, "");
     errors.retain(|error| !error.pointer.strip_prefix('/').is_some_and(is_extension));
-    let mut bundle = Bundle::new();
-    let mut sound = Vec::new();
-    let mut seen = std::collections::HashMap::new();
+    let (mut bundle, mut sound) = (Bundle::new(), Vec::new());
     for kind in Kind::ALL {
-        let Some(Value::List(items)) = node.get(kind.plural()).map(|n| &n.value) else {
-            continue;
-        };
-        for (at, item) in items.iter().enumerate() {
-            let pointer = join(&join("", kind.plural()), &at.to_string());
-            match Spec::read(kind, item, &pointer) {
-                Ok(spec) => {
-                    if let Some(first) = seen.insert(spec.key(), pointer.clone()) {
-                        errors.push(node.diagnose(
-                            &pointer,
-                            format!(
-                                "{} appears twice in the bundle, first at {first}",
-                                spec.key()
-                            ),
-                        ));
-                    }
-                    sound.push((kind, item, pointer.clone()));
-                    bundle.push((spec, pointer));
-                }
-                Err(found) => errors.extend(found),
+        let mut list = List::new(kind);
+        if let Some(Value::List(items)) = node.get(kind.plural()).map(|n| &n.value) {
+            for item in items {
+                sound.extend(list.add(item).map(|at| (kind, item, at)));
             }
         }
+        bundle.append(&mut list.read);
+        errors.append(&mut list.errors);
     }
     if errors.is_empty() {
         return Ok(bundle);
     }
     // The bundle will not be compiled, so the errors that the compiler would find in valid items are collected here.
-    for (kind, item, pointer) in sound {
-        errors.extend(check::texts(kind, item, &pointer));
+    for (kind, item, at) in sound {
+        errors.extend(check::texts(kind, item, &pointer(kind, at)));
     }
     Err(errors)
+}
+
+/// Like [`read_bundle`] for a JSON text, without the tree of its documents, which would double the memory. `None` if the
+/// text cannot be parsed.
+#[cfg(feature = "admin")]
+pub(crate) fn read_json_bundle(text: &str) -> Option<Result<Bundle, Vec<Diagnostic>>> {
+    let mut documents = List::new(Kind::Document);
+    let rest = crate::input::parse_json_into(text, &mut |item| {
+        documents.add(&item);
+    });
+    Some(match read_bundle(&rest.ok()?) {
+        Ok(resources) if documents.errors.is_empty() => {
+            documents.read.splice(..0, resources);
+            Ok(documents.read)
+        }
+        result => Err([result.err().unwrap_or_default(), documents.errors].concat()),
+    })
+}
+
+/// Reads the items of one kind.
+struct List {
+    kind: Kind,
+    count: usize,
+    /// The last place of each key.
+    seen: HashMap<String, usize>,
+    read: Bundle,
+    errors: Vec<Diagnostic>,
+}
+
+impl List {
+    fn new(kind: Kind) -> Self {
+        Self {
+            kind,
+            count: 0,
+            seen: HashMap::new(),
+            read: Bundle::new(),
+            errors: Vec::new(),
+        }
+    }
+
+    /// Reads the next item. Returns its place if it matches its schema.
+    fn add(&mut self, item: &Node) -> Option<usize> {
+        let (at, here) = (self.count, pointer(self.kind, self.count));
+        self.count += 1;
+        let spec = Spec::read(self.kind, item, &here);
+        let spec = spec.map_err(|found| self.errors.extend(found)).ok()?;
+        if let Some(first) = self.seen.insert(spec.key().path(), at) {
+            let (key, first) = (spec.key(), pointer(self.kind, first));
+            let detail = format!("{key} appears twice in the bundle, first at {first}");
+            self.errors.push(Diagnostic::new(&here, item.span, detail));
+        }
+        self.read.push((spec, here));
+        Some(at)
+    }
+}
+
+fn pointer(kind: Kind, at: usize) -> String {
+    format!("/{}/{at}", kind.plural())
 }
 
 /// Writes resources as a bundle.

@@ -237,7 +237,7 @@ fn snapshot_warnings(gateway: &DGate, file: &Node) -> Vec<Diagnostic> {
     let placed = snapshot.warnings().map(|warning| {
         let text = format!("warning: {}: {}", warning.key, warning.detail);
         // Among several bundles, only the position of the resource tells the file.
-        let whole = || file.get("version").is_none().then(String::new);
+        let whole = || file.get("version").is_none().then_some("");
         let field = snapshot.pointer_of(warning).or_else(whole);
         match field.zip(pointers.get(&warning.key)) {
             Some((field, resource)) => file.diagnose(&format!("{resource}{field}"), text),

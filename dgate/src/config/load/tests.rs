@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::config::LogFormat;
+use crate::input::Span;
 
 /// A directory that is deleted after the test.
 struct Dir(PathBuf);
