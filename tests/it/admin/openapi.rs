@@ -98,7 +98,7 @@ async fn all_described_endpoints_exist_with_their_parameters() {
             let other = match p["name"].as_str() {
                 Some("status") => "200",
                 Some("ttl") => "1m",
-                Some("kind") => "route",
+                Some("kind") => "namespace",
                 _ => "1",
             };
             let value = p["schema"]["enum"][0].as_str().unwrap_or(other);
