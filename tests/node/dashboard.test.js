@@ -188,6 +188,29 @@ test("a rollback has a preview, and is refused if the preview is out of date", a
   await shows(page, "delete route default/late");
 });
 
+test("an undo reverts one revision, and a resource shows its author and its owner", async (t) => {
+  const prepare = async (gateway) => {
+    await twoRevisions(gateway);
+    await gateway.api("POST", "apply?owner=late-repo", {
+      routes: [{ name: "late", paths: ["/late"], modules: ["shop"] }],
+    });
+  };
+  const { gateway, page } = await dashboard(t, { prepare, at: "#/revisions/2" });
+  const dialog = page.getByRole("dialog");
+  await click(page, "Undo 2");
+  await shows(dialog.getByLabel("Changes of module default/shop"), '"one"');
+  await click(dialog, "Undo");
+  await titled(page, "Revision 4 current");
+  assert.equal(await visit(gateway, "/late"), "one");
+
+  await goTo(page, "#/revisions/2");
+  await click(page, "Undo 2");
+  await shows(page, "has changed in revision 4");
+  await goTo(page, "#/resources/route/default/late");
+  await shows(page, "Changed by");
+  await shows(page, "late-repo");
+});
+
 test("every view keeps markup as text, hides secrets, fits a phone and passes axe", async (t) => {
   const source = `export function requestHandler() { console.warn(${JSON.stringify(MARKUP)}); throw new Error(${JSON.stringify(MARKUP)}); }`;
   const prepare = async (gateway) => {

@@ -54,7 +54,7 @@ export const referencesOf = (kind: string, key: string, signal: AbortSignal) =>
 
 /** The fields that a person writes, with the name first. */
 export function yamlOf(resource: Resource): string {
-  const { revision, version, created_at, updated_at, warnings, ...fields } = resource;
+  const { revision, version, created_at, updated_at, updated_by, owner, warnings, ...fields } = resource;
   const first = ["name", "id", "collection", "namespace"].filter((name) => name in fields);
   if (Array.isArray(fields.plugins))
     fields.plugins = fields.plugins.map((one) => (one.name ? { name: one.name, ...one } : one));
@@ -99,7 +99,7 @@ export function tagLinks(tags: string[]): Child {
 
 /** The history of a resource and its references in both directions. */
 export function about(resource: Resource, references?: References): HTMLElement {
-  const { revision, version, updated_at, tags } = resource;
+  const { revision, version, updated_at, updated_by, owner, tags } = resource;
   const list = (title: string, items: Summary[], count = items.length) =>
     count > 0 && [
       h("h3", {}, title),
@@ -127,6 +127,8 @@ export function about(resource: Resource, references?: References): HTMLElement 
         ["Revision", references && Number(revision) > 0 && h("a", { href: `#/revisions/${revision}` }, `${revision}`)],
         ["Version", version as number | undefined],
         ["Changed", typeof updated_at === "string" && time(updated_at)],
+        ["Changed by", updated_by as string | undefined],
+        ["Owner", owner !== "config file" && (owner as string | undefined)],
         ["Source", references && (references.from_file ? badge("Configuration file", "info") : "Admin API")],
         ["Tags", Array.isArray(tags) && h("span", { class: "row" }, tagLinks(tags))],
       ]),

@@ -1,6 +1,6 @@
 // The changes of resources between two revisions, and how revisions and rollouts show them.
 
-import { get, path } from "../api.ts";
+import { ApiError, get, path } from "../api.ts";
 import { type Child, h } from "../dom.ts";
 import { diffView } from "../editor/diff.ts";
 import { toYaml } from "../editor/yaml.ts";
@@ -29,14 +29,23 @@ export interface Revision {
 
 export const nameOf = ({ kind, key }: Change) => `${kind} ${key}`;
 
+/** A revision of other namespaces has no changes for this user. */
+async function changesOf(id: number, signal: AbortSignal): Promise<Change[]> {
+  try {
+    return (await get<Revision>(path("revision", id), {}, signal)).changes;
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "forbidden") return [];
+    throw error;
+  }
+}
+
 /** What the revisions after `from` up to `to` have changed together. `from` can be the later one. */
 export async function between(from: number, to: number, signal: AbortSignal): Promise<Change[]> {
   const [first, last] = [Math.min(from, to) + 1, Math.max(from, to)];
   const all = new Map<string, Change>();
   for (let id = first; id <= last; id += 6) {
     const ids = Array.from({ length: Math.min(6, last - id + 1) }, (_, at) => id + at);
-    const revisions = await Promise.all(ids.map((id) => get<Revision>(path("revision", id), {}, signal)));
-    for (const change of revisions.flatMap(({ changes }) => changes)) {
+    for (const change of (await Promise.all(ids.map((id) => changesOf(id, signal)))).flat()) {
       const { kind, key, before } = all.get(nameOf(change)) ?? change;
       all.set(nameOf(change), { kind, key, before, after: change.after });
     }

@@ -1,11 +1,11 @@
-// The view Revisions: the history, the difference of any two revisions, and the rollback.
+// The view Revisions: the history, the difference of any two revisions, the undo and the rollback.
 
-import { get, type Page, path, poll, request, session } from "../api.ts";
+import { get, mayWrite, type Page, path, poll, request, session } from "../api.ts";
 import { type Child, fill, h, update } from "../dom.ts";
 import { plural, time } from "../format.ts";
 import { go, href, type View } from "../router.ts";
 import { badge, button, dialog, empty, facts, field, heading, prose, table, toast } from "../ui.ts";
-import { between, type Change, differences, looksSame, nameOf, type Revision, summary } from "./changes.ts";
+import { between, type Change, differences, looksSame, type Revision, summary } from "./changes.ts";
 
 interface Applied {
   revision: number;
@@ -15,19 +15,19 @@ interface Applied {
 
 const current = async (signal: AbortSignal) => (await get<Page<Revision>>("revision", { limit: 1 }, signal)).revision;
 
-async function rollBack(to: number, signal: AbortSignal): Promise<void> {
-  const from = await current(signal);
-  // The dry run decides what changes: a rollback leaves secrets alone, for example.
-  const trial = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: { to }, signal });
-  const { changes, warnings = [] } = trial.data;
-  if (changes.length === 0) return toast(`The resources are already those of revision ${to}.`);
-  const known = new Map((await between(from, to, signal)).map((change) => [nameOf(change), change]));
+/** Shows what a rollback or an undo would change, and makes it after a confirmation. */
+async function goBack(target: { to: number } | { undo: number }, signal: AbortSignal): Promise<void> {
+  const isUndo = "undo" in target;
+  const what = isUndo ? `Undo revision ${target.undo}` : `Roll back to revision ${target.to}`;
+  const trial = await request<Applied>("POST", "rollback", { query: { dry_run: true }, json: target, signal });
+  const { revision: from, changes, warnings = [] } = trial.data;
+  if (changes.length === 0) return toast(`There is nothing to change. ${warnings[0]?.detail ?? ""}`);
   const message = h("input", { autofocus: true, placeholder: "Why?" });
   let created = from;
   const confirmed = await dialog({
-    title: `Roll back to revision ${to}?`,
+    title: `${what}?`,
     wide: true,
-    confirm: "Roll back",
+    confirm: isUndo ? "Undo" : "Roll back",
     body: [
       h(
         "p",
@@ -36,23 +36,29 @@ async function rollBack(to: number, signal: AbortSignal): Promise<void> {
       ),
       warnings.map(({ detail }) => h("p", { class: "notice warn" }, prose(detail))),
       field("Message", message),
-      differences(changes.map((change) => ({ ...known.get(nameOf(change)), ...change }))),
+      differences(changes),
     ],
     async action() {
-      if ((await current(signal)) !== from) {
+      // The gateway itself refuses an undo whose resources have changed.
+      if (!isUndo && (await current(signal)) !== from) {
         throw new Error("The configuration has changed since this preview. Cancel, and open the preview again.");
       }
-      const json = { to, message: message.value.trim() || `Roll back to revision ${to}` };
-      created = (await request<Applied>("POST", "rollback", { json })).data.revision;
+      const [json, query] = [{ ...target, message: message.value.trim() || what }, { unchanged_since: from }];
+      created = (await request<Applied>("POST", "rollback", { json, query })).data.revision;
     },
   });
   if (!confirmed) return;
-  toast(`Revision ${created} has the resources of revision ${to}.`);
+  const result = isUndo ? `reverts revision ${target.undo}` : `has the resources of revision ${target.to}`;
+  toast(`Revision ${created} ${result}.`);
   go(href(["revisions", created]));
 }
 
 const rollBackButton = (to: number, signal: AbortSignal) =>
-  session.canWrite && button(`Roll back to ${to}`, () => rollBack(to, signal));
+  session.canWrite && session.role === "admin" && button(`Roll back to ${to}`, () => goBack({ to }, signal));
+
+const undoButton = ({ id, changes }: Revision, signal: AbortSignal) =>
+  changes.every(({ kind, key }) => mayWrite(kind, key.split("/")[0] ?? "")) &&
+  button(`Undo ${id}`, () => goBack({ undo: id }, signal));
 
 function comparer(from: number, to: number, newest: number): HTMLElement {
   const number = (value: number) => h("input", { type: "number", min: 0, max: newest, required: true, value });
@@ -98,6 +104,7 @@ async function showOne(view: View, id: string): Promise<void> {
     heading(
       [`Revision ${id} `, isCurrent && badge("current", "good")],
       !isCurrent && h("a", { class: "button", href: compare }, "Compare with current"),
+      undoButton(revision, signal),
       back > 0 && rollBackButton(back, signal),
     ),
     h("div", { class: "panel body" }, about),
