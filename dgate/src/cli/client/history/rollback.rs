@@ -10,7 +10,8 @@ use crate::cli::client::apply::report;
 use crate::cli::client::failure::Failure;
 use crate::cli::client::{Client, Trial};
 
-use crate::cli::client::write::warn;
+use crate::cli::client::older::UPGRADE;
+use crate::cli::client::written::warn;
 use crate::config::Diagnostic;
 
 /// Arguments of `dgate rollback`.
@@ -97,6 +98,7 @@ impl Settings {
         answer.json().map_err(|problem| {
             let is_held = problem.is_referenced();
             let hint = match problem.status {
+                _ if problem.is_about("undo") => UPGRADE,
                 StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY => {
                     "nothing was changed; `dgate revisions KIND KEY` shows the later changes of a resource"
                 }
