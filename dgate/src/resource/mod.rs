@@ -28,6 +28,8 @@ mod service;
 mod state;
 mod timestamp;
 
+#[cfg(feature = "admin")]
+pub(crate) use bundle::read_json_bundle;
 pub use bundle::{Bundle, read_bundle, schema as bundle_schema, write_bundle};
 pub(crate) use check::{method, protocol};
 pub use collection::{Collection, Visibility};

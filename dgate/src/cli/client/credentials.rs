@@ -7,7 +7,7 @@ use super::failure::Failure;
 use super::output::note;
 use super::table::{items, listing, plain, time};
 use super::target::Target;
-use super::write::{query, show_dry_run};
+use super::written::{query, show_dry_run};
 use super::{Client, Trial, fields};
 use crate::admin::endpoints::{ADD_CREDENTIAL, LIST_CREDENTIALS, REMOVE_CREDENTIAL};
 use crate::admin::messages::{CREDENTIAL_TYPES, CredentialQuery};

@@ -12,7 +12,7 @@ use super::http::Api;
 use super::resources::{One, shows_what_there_is};
 use super::table::items;
 use super::target::Target;
-use super::write::{query, show_dry_run, warn};
+use super::written::{query, show_dry_run, warn};
 use super::{Client, Trial, fields, next, plugins};
 use crate::admin::endpoints::PATCH_RESOURCE;
 use crate::config::Diagnostic;

@@ -6,7 +6,7 @@ use super::failure::Failure;
 use super::http::Api;
 use super::line::RequestLine;
 use super::target::{KindParser, Shown, ShownParser, Target};
-use super::write::show_dry_run;
+use super::written::show_dry_run;
 use super::{Client, Trial, columns, kinds, plugins};
 use crate::admin::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
 use crate::admin::messages::{DeleteQuery, ListQuery, MAX_LIMIT};
