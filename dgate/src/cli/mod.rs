@@ -9,7 +9,9 @@ mod dev;
 mod healthcheck;
 #[cfg(feature = "js")]
 mod module;
+mod output_form;
 mod reload;
+mod schema;
 mod serve;
 #[cfg(feature = "sled")]
 mod storage;
@@ -60,6 +62,11 @@ enum Command {
     ///
     /// Prints every error as `file:line:column: message`. The exit code is 78 if there are errors, and otherwise 0.
     Check(check::Check),
+    /// Print the JSON Schema of a bundle or of the configuration file, for editors
+    ///
+    /// For example: dgate schema > bundle.schema.json. A YAML file then starts with the comment
+    /// `# yaml-language-server: $schema=bundle.schema.json`.
+    Schema(schema::Schema),
     /// Tools for writing modules
     #[cfg(feature = "js")]
     Module {
@@ -156,7 +163,8 @@ pub fn run() -> ExitCode {
 }
 
 fn run_with(program: Builder) -> ExitCode {
-    let arguments = Cli::command().get_matches();
+    let arguments = Cli::command().try_get_matches();
+    let arguments = arguments.unwrap_or_else(|error| output_form::exit(&error));
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.exit());
     match cli.command {
         Command::Serve(Serve {
@@ -182,12 +190,13 @@ fn run_with(program: Builder) -> ExitCode {
             served.map_or_else(|error| refused_in(format, &error), |()| ExitCode::SUCCESS)
         }
         Command::Reload(reload) => reload.run(),
+        Command::Schema(schema) => schema.run(&program),
         Command::Check(check) => check.run(&program),
         #[cfg(feature = "js")]
         Command::Module { command } => command.run(&program),
         #[cfg(feature = "js")]
         Command::Dev(dev) => dev.run(program.for_dev()),
-        Command::Client(command) => command.run(),
+        Command::Client(command) => command.run(output_form::of(&arguments)),
         #[cfg(feature = "sled")]
         Command::Storage { command } => command.run(),
         Command::Healthcheck(healthcheck) => {

@@ -16,12 +16,12 @@ fn answers(status: StatusCode, media: &'static str, body: &'static str) -> TestU
 
 const COMMANDS: [&[&str]; 9] = [
     &["apply", "-f", "a.yaml"],
-    &["diff", "-f", "a.yaml"],
     &["put", "namespace", "shop"],
     &["patch", "namespace", "shop", "tags=a"],
     &["delete", "namespace", "shop"],
     &["rollback", "1"],
     &["plugin", "remove", "namespace", "shop", "cors"],
+    &["diff", "-f", "a.yaml"],
     &["list", "namespaces"],
     &["export"],
 ];
@@ -56,7 +56,7 @@ fn reports_changes_with_unknown_result() {
         StatusCode::SERVICE_UNAVAILABLE,
     ] {
         let server = answers(status, "text/html", "<html>sorry</html>");
-        for args in &COMMANDS[..6] {
+        for args in &COMMANDS[..5] {
             let done = ends(place(&server).run(args), 1);
             let may = done
                 .stderr

@@ -16,7 +16,7 @@ const MODULE: &str =
     "export function requestHandler() { return \"hello\" } export function scheduled() {}";
 
 /// Examples for other programs, or with a plugin that readers have to write.
-const FOREIGN: [&str; 2] = ["scrape_configs:", "name: tenant"];
+pub(crate) const FOREIGN: [&str; 3] = ["scrape_configs:", "runs-on:", "name: tenant"];
 
 #[test]
 fn yaml_examples_are_valid() {
@@ -37,7 +37,7 @@ fn yaml_examples_are_valid() {
     assert!(checked > 30, "only {checked} examples were found");
 }
 
-fn pages() -> Vec<PathBuf> {
+pub(crate) fn pages() -> Vec<PathBuf> {
     let plugins = docs().join("../plugins");
     let folders = [docs(), docs().join("plugins"), plugins.join("js")];
     let readmes = [plugins.clone(), plugins.join("js")].into_iter();
@@ -57,7 +57,7 @@ fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// The YAML code blocks with their line numbers.
-fn examples(page: &str) -> Vec<(usize, String)> {
+pub(crate) fn examples(page: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut lines = page.lines().enumerate();
     while let Some((number, line)) = lines.next() {
@@ -89,7 +89,7 @@ fn build(example: &str) -> Result<(), String> {
 /// A value for each `${NAME}`.
 fn variables(example: &str) -> Environment {
     let names = example.split("${").skip(1).filter_map(|rest| {
-        let name = &rest[..rest.find('}')?];
+        let name = rest[..rest.find('}')?].split(":?").next()?;
         let is_name = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
         name.chars().all(is_name).then_some(name)
     });

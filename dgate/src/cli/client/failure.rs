@@ -1,4 +1,5 @@
 //! Errors of client commands. They print `dgate: <what>: <cause>`, one line per detail, and a hint to stderr.
+//! With `-o json`, stdout gets the same as [one line of JSON](super::verdict).
 
 use std::io;
 use std::process::ExitCode;
@@ -6,8 +7,9 @@ use std::process::ExitCode;
 use http::StatusCode;
 use serde_json::Value;
 
-use super::output::harmless_lines;
+use super::output::{Form, harmless_lines, print, record};
 use super::table::items;
+use super::verdict;
 use crate::cli::INVALID;
 use crate::config::{Diagnostic, Span, is_name};
 use crate::resource::Kind;
@@ -19,13 +21,24 @@ pub(super) const USAGE: u8 = 2;
 pub(super) const PERHAPS_DONE: &str =
     "the change may have been applied anyway: check with `dgate revisions` and `dgate get`";
 
+/// The name of that failure in JSON.
+pub(super) const UNCONFIRMED: &str = "unconfirmed";
+
+/// The hint if a gateway does not know a parameter.
+pub(super) const UPGRADE: &str = "nothing was changed: the gateway is older than this command; upgrade it, or leave out the option";
+
 /// The output of a command that failed.
 #[derive(Debug)]
 pub(in crate::cli) struct Failure {
     text: String,
     lines: Vec<String>,
     hint: String,
+    /// The exit code.
     code: u8,
+    /// The field `code` in JSON.
+    name: Box<str>,
+    /// More fields in JSON.
+    fields: Vec<(&'static str, Value)>,
 }
 
 impl Failure {
@@ -39,18 +52,20 @@ impl Failure {
             lines: Vec::new(),
             hint: hint.into(),
             code: 1,
+            name: "failed".into(),
+            fields: Vec::new(),
         }
     }
 
     /// Wrong arguments.
-    pub(super) fn usage(
+    pub(in crate::cli) fn usage(
         what: impl std::fmt::Display,
         cause: impl std::fmt::Display,
         hint: &str,
     ) -> Self {
         Self {
             code: USAGE,
-            ..Self::new(what, cause, hint)
+            ..Self::new(what, cause, hint).coded("usage")
         }
     }
 
@@ -63,8 +78,41 @@ impl Failure {
         Self {
             lines,
             code: INVALID,
-            ..Self::new(what, cause, "nothing was changed")
+            ..Self::new(what, cause, "nothing was changed").coded("invalid")
         }
+    }
+
+    /// Sets the field `code` in JSON.
+    pub(super) fn coded(self, name: &str) -> Self {
+        Self {
+            name: name.into(),
+            ..self
+        }
+    }
+
+    /// Sets the lines with the details.
+    pub(super) fn listing(self, lines: Vec<String>) -> Self {
+        Self { lines, ..self }
+    }
+
+    /// Adds a field in JSON.
+    pub(super) fn with(mut self, name: &'static str, value: Value) -> Self {
+        self.fields.push((name, value));
+        self
+    }
+
+    /// Hides values in the first line. Only the first hint stays, because further ones repeat names from the errors.
+    pub(super) fn hiding(self, hide: impl FnOnce(&str) -> String) -> Self {
+        Self {
+            text: hide(&self.text),
+            hint: self.hint.lines().next().unwrap_or_default().to_owned(),
+            ..self
+        }
+    }
+
+    /// The first line.
+    pub(super) fn summary(&self) -> &str {
+        &self.text
     }
 
     /// Replaces the hint.
@@ -84,6 +132,25 @@ impl Failure {
     /// Whether the only problem is that the reader has closed the output.
     fn is_silent(&self) -> bool {
         self.code == 0
+    }
+
+    /// Like [`Self::report`], for a command with `--output`.
+    pub(super) fn report_in(&self, form: Form) -> ExitCode {
+        if form == Form::Json && !self.is_silent() {
+            self.print_json();
+        }
+        self.report()
+    }
+
+    /// Prints the failure to stdout. It has one line, so that it also fits behind the lines of a stream.
+    pub(in crate::cli) fn print_json(&self) {
+        let mut json = verdict::document(&self.name, &self.text, &self.lines);
+        json["hint"] = self.hint.replace("\nhint: ", "\n").into();
+        for (name, value) in &self.fields {
+            json[*name] = value.clone();
+        }
+        // stderr has the failure too.
+        let _ = print(&record(&json, Form::Json));
     }
 
     /// Prints the failure and returns the exit code.
@@ -133,7 +200,8 @@ pub(in crate::cli) struct Problem {
     retry_after: Option<String>,
     /// Whether the request may have changed something.
     is_write: bool,
-    /// Whether the response came from another server with a success status.
+    pub(super) is_from_gateway: bool,
+    /// Whether another server responded with success, or with a redirect such as to a login page.
     pub(super) is_foreign: bool,
 }
 
@@ -159,6 +227,7 @@ impl Problem {
             referrers: items(&json["referrers"]).iter().map(referrer).collect(),
             retry_after,
             is_write: false,
+            is_from_gateway: false,
             is_foreign: false,
         }
     }
@@ -166,7 +235,9 @@ impl Problem {
     /// Adds whether the request was a write, and whether the response came from a gateway.
     pub(super) fn about(mut self, is_write: bool, from_gateway: bool) -> Self {
         self.is_write = is_write;
-        self.is_foreign = self.status.is_success() && !from_gateway;
+        self.is_from_gateway = from_gateway;
+        self.is_foreign =
+            (self.status.is_success() || self.status.is_redirection()) && !from_gateway;
         if self.is_foreign {
             self.detail = format!("the response is {}, but not from a gateway", self.status);
         }
@@ -201,6 +272,30 @@ impl Problem {
     pub(super) fn is_unknown_call(&self) -> bool {
         self.status == StatusCode::METHOD_NOT_ALLOWED
             || self.status == StatusCode::NOT_FOUND && self.code != "not_found"
+    }
+
+    /// Whether the gateway does not know a parameter of the request.
+    fn is_unknown_parameter(&self) -> bool {
+        self.is_from_gateway
+            && self.status == StatusCode::BAD_REQUEST
+            && self.detail.starts_with("the query: ")
+            && self.detail.contains("unknown field `")
+    }
+
+    /// Whether the problem has this code.
+    pub(super) fn is(&self, code: &str) -> bool {
+        self.code == code
+    }
+
+    /// The field `code` of the failure in JSON.
+    fn name(&self) -> &str {
+        match self.code.as_str() {
+            _ if self.is_foreign => "not_a_gateway",
+            _ if self.is_uncertain() => UNCONFIRMED,
+            _ if self.is_unknown_parameter() => "unsupported",
+            "" => "failed",
+            code => code,
+        }
     }
 
     /// Whether other resources refer to the resource to be deleted, or belong to it.
@@ -245,6 +340,11 @@ impl Problem {
             StatusCode::FORBIDDEN if self.code == "cross_origin" => {
                 "without admin.auth, the host in --admin must be an IP address or localhost"
             }
+            StatusCode::FORBIDDEN
+                if self.is("forbidden") && !self.detail.contains("admin.allow") =>
+            {
+                "nothing was changed; admin.auth in the gateway's configuration sets the role, namespaces and hosts of these credentials"
+            }
             StatusCode::FORBIDDEN => {
                 "this Admin API rejects the request: see admin.allow and admin.watch_only in the gateway's configuration"
             }
@@ -258,6 +358,7 @@ impl Problem {
             StatusCode::CONFLICT if !self.referrers.is_empty() => {
                 "delete these first, or change them; --cascade deletes a namespace with everything in it, or a collection with its documents"
             }
+            _ if self.is_unknown_parameter() => UPGRADE,
             _ if self.is_unknown_call() => {
                 "is --admin the address of a gateway's Admin API, and does its version support this request?"
             }
@@ -285,7 +386,7 @@ impl Problem {
         Failure {
             lines,
             code,
-            ..Failure::new(what, self.detail, hint)
+            ..Failure::new(what, &self.detail, hint).coded(self.name())
         }
     }
 }

@@ -10,9 +10,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use serde_json::Value;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use super::failure::{Failure, PERHAPS_DONE, Problem};
+use super::failure::{Failure, Problem};
 use super::line::RequestLine;
+use super::older::Probe;
 use super::progress::Receiving;
+use super::unreachable::unreachable;
 use crate::admin::API;
 use crate::admin::endpoints::EXPORT;
 use crate::cli::words::Words;
@@ -32,6 +34,8 @@ const READ: Duration = Duration::from_secs(10);
 /// Larger bodies, in bytes, are sent only after the gateway has accepted them (`100 Continue`). The gateway reads so much of a
 /// rejected body. After more, it closes the connection without a notice, and the next request on it would fail.
 const LARGE: usize = 64 * 1024;
+
+const EVENTS: &str = "text/event-stream";
 
 /// Where the Admin API is, and who asks.
 #[derive(clap::Args)]
@@ -284,6 +288,10 @@ impl Api {
         body: Option<String>,
         revision: Option<u64>,
     ) -> Result<Response<ureq::Body>, Failure> {
+        if let Some(probe) = Probe::before(line) {
+            let answer = self.call(&probe.line, None)?.json();
+            answer.map_err(|problem| probe.failure(*problem, &self.base))?;
+        }
         let mut request = self.request(line, "application/json");
         if let Some(revision) = revision {
             let tag = HeaderValue::from_str(&format!("\"{revision}\""));
@@ -314,7 +322,7 @@ impl Api {
                 self.agent.run(Request::from_parts(head, text))
             }
         };
-        response.map_err(|error| self.unreachable(line, &error))
+        response.map_err(|error| unreachable(&self.base, line, &error))
     }
 
     fn answer(
@@ -333,11 +341,11 @@ impl Api {
             true => Receiving::new(&mut input).read_to_end(&mut body),
             false => input.read_to_end(&mut body),
         };
-        read.map_err(|error| self.unreachable(line, &error.into()))?;
+        read.map_err(|error| unreachable(&self.base, line, &error.into()))?;
         Ok(Answer {
             status,
             from_gateway,
-            is_write: line.method != Method::GET,
+            is_write: line.is_write(),
             retry_after,
             body,
         })
@@ -348,11 +356,34 @@ impl Api {
         &self,
         line: &RequestLine,
     ) -> Result<Result<impl std::io::Read + use<>, Answer>, Failure> {
-        let request = self.request(line, "text/event-stream");
+        self.stream(line, self.request(line, EVENTS))
+    }
+
+    /// Like [`Self::events`], for the events after the one with this id. The stream ends with an error after `within`.
+    pub(super) fn events_after(
+        &self,
+        line: &RequestLine,
+        id: u64,
+        within: Duration,
+    ) -> Result<Result<impl std::io::Read + use<>, Answer>, Failure> {
+        let mut request = self.request(line, EVENTS);
+        request.headers_mut().insert("last-event-id", id.into());
+        let request = self.agent.configure_request(request);
+        let request = request.timeout_recv_response(Some(READ));
+        self.stream(line, request.timeout_recv_body(Some(within)).build())
+    }
+
+    fn stream(
+        &self,
+        line: &RequestLine,
+        request: Request<()>,
+    ) -> Result<Result<impl std::io::Read + use<>, Answer>, Failure> {
         let response = self.agent.run(request);
-        let mut response = response.map_err(|e| self.unreachable(line, &e))?;
+        let mut response = response.map_err(|e| unreachable(&self.base, line, &e))?;
         let from_gateway = names_revision(response.headers());
-        if response.status() == StatusCode::OK && from_gateway {
+        // An older gateway responds with a list.
+        let is_stream = response.body().mime_type() == Some(EVENTS);
+        if response.status() == StatusCode::OK && from_gateway && is_stream {
             return Ok(Ok(response.into_body().into_reader()));
         }
         Ok(Err(Answer {
@@ -379,108 +410,24 @@ impl Api {
         request.headers_mut().insert(header::ACCEPT, accept);
         request
     }
-
-    fn unreachable(&self, line: &RequestLine, error: &ureq::Error) -> Failure {
-        let hint = match (tls_error(error), error) {
-            (Some(tls), _) => tls_hint(tls),
-            (None, ureq::Error::Timeout(_)) => {
-                "the server accepts connections but does not respond: is it the Admin API?"
-            }
-            // A TLS server closes the connection if there is no handshake.
-            (None, ureq::Error::Protocol(_)) if self.base.starts_with("http:") => {
-                "does it speak HTTPS? try https://"
-            }
-            (None, ureq::Error::Io(io))
-                if self.base.starts_with("http:") && was_ended(io.kind()) =>
-            {
-                "does it speak HTTPS? try https://"
-            }
-            _ => {
-                "is `dgate serve` running there? --admin or DGATE_ADMIN_API sets the address of its Admin API"
-            }
-        };
-        let hint = match line.method != Method::GET && may_have_arrived(error) {
-            true => format!("{hint}; {PERHAPS_DONE}"),
-            false => hint.to_owned(),
-        };
-        let cause = match error {
-            ureq::Error::Io(io) => io.to_string(),
-            other => other.to_string(),
-        };
-        Failure::new(
-            format_args!("{} {}{}", line.method, self.base, line.path),
-            cause,
-            hint,
-        )
-    }
 }
 
 fn names_revision(headers: &HeaderMap) -> bool {
     headers.contains_key("x-dgate-revision")
 }
 
-/// Whether a failed request may have reached the server.
-fn may_have_arrived(error: &ureq::Error) -> bool {
-    use ureq::Timeout::{Connect, Resolve};
-    match error {
-        ureq::Error::Io(io) => tls_error(error).is_none() && was_ended(io.kind()),
-        ureq::Error::Timeout(step) => !matches!(step, Connect | Resolve),
-        ureq::Error::Protocol(_) | ureq::Error::BodyStalled => true,
-        _ => false,
-    }
-}
-
-fn was_ended(kind: io::ErrorKind) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    matches!(
-        kind,
-        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
-    )
-}
-
-fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
-    match error {
-        ureq::Error::Rustls(error) => Some(error),
-        ureq::Error::Io(io) => io.get_ref()?.downcast_ref(),
-        _ => None,
-    }
-}
-
-/// The hint for a failed TLS handshake.
-fn tls_hint(error: &rustls::Error) -> &'static str {
-    use rustls::{CertificateError as Bad, Error};
-    match error {
-        // An error of webpki for which rustls has no variant.
-        Error::InvalidCertificate(Bad::Other(other))
-            if format!("{other:?}").contains("CaUsedAsEndEntity") =>
-        {
-            "the Admin API's certificate belongs to an authority (CA:TRUE), not to a server: create one with \
-             `openssl req -x509 … -addext basicConstraints=critical,CA:FALSE`, see docs/admin-api.md"
-        }
-        Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
-            "--ca-cert FILE trusts a private authority or a self-signed certificate"
-        }
-        Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
-            "the Admin API's certificate is for other names: use one of them in --admin, or make one whose \
-             subjectAltName has this one"
-        }
-        Error::InvalidCertificate(Bad::Expired | Bad::ExpiredContext { .. }) => {
-            "the Admin API's certificate has expired: renew it and start the gateway again"
-        }
-        Error::InvalidMessage(_) => "does it speak HTTPS? try http://",
-        _ => "does it speak HTTPS? --ca-cert FILE trusts a private certificate authority",
-    }
-}
-
 impl Answer {
     /// The body as JSON (null if it is empty) if a gateway responded with success. Otherwise the problem.
     pub(in crate::cli) fn json(self) -> Result<Value, Box<Problem>> {
-        // Other servers at this address may respond with 200 to everything, such as a login page.
-        if self.status.is_success() && self.from_gateway {
-            Ok(serde_json::from_slice(&self.body).unwrap_or_default())
-        } else {
-            Err(Box::new(self.problem()))
+        match self.is_success() {
+            true => Ok(serde_json::from_slice(&self.body).unwrap_or_default()),
+            false => Err(Box::new(self.problem())),
         }
+    }
+
+    /// Whether a gateway responded with success. Other servers may respond with 200 to everything, such as a login page.
+    pub(super) fn is_success(&self) -> bool {
+        self.status.is_success() && self.from_gateway
     }
 
     /// The body as JSON. An error response is a failure of `what`.
@@ -494,7 +441,8 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    fn problem(&self) -> Problem {
+    /// The error in a response without success.
+    pub(super) fn problem(&self) -> Problem {
         let problem = Problem::read(self.status, self.retry_after.clone(), &self.body);
         problem.about(self.is_write, self.from_gateway)
     }

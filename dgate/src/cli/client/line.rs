@@ -29,6 +29,22 @@ impl RequestLine {
         self.path += &format!("{separator}{name}={value}");
         self
     }
+
+    /// Whether this is a request for the endpoint with a fixed path.
+    pub(super) fn is_for(&self, path: &str) -> bool {
+        self.path.split('?').next() == Some(path)
+    }
+
+    /// Whether the query has a parameter. Flags are only sent if they are true.
+    pub(super) fn has(&self, name: &str) -> bool {
+        let mut parameters = self.path.split(['?', '&']).skip(1);
+        parameters.any(|parameter| parameter.split('=').next() == Some(name))
+    }
+
+    /// Whether the request can change something.
+    pub(super) fn is_write(&self) -> bool {
+        !self.method.is_safe() && !self.has("dry_run")
+    }
 }
 
 impl<Q: Serialize + Default> Endpoint<Q> {

@@ -10,6 +10,8 @@ mod changes;
 mod cluster;
 mod columns;
 mod credentials;
+mod diff;
+mod events;
 mod explain;
 mod failure;
 mod fields;
@@ -19,6 +21,7 @@ mod kinds;
 mod line;
 mod logs;
 mod next;
+mod older;
 mod output;
 mod parts;
 mod plugged;
@@ -32,10 +35,18 @@ mod stats;
 mod status;
 mod table;
 mod target;
+mod trial;
+mod unreachable;
+mod verdict;
+mod wait;
 mod write;
+mod written;
 
 pub(super) use failure::Failure;
 pub(super) use http::Connection;
+pub(super) use output::Form;
+use trial::Trial;
+pub(super) use verdict::Verdict;
 
 use std::process::ExitCode;
 
@@ -80,22 +91,28 @@ pub(super) enum Command {
     },
     /// Apply files as one change: either all of it, or nothing
     ///
+    /// For example: dgate apply -f gateway --overlay production.yaml --owner shop-orders --wait 60s
+    ///
     /// A file can also be a backup from `dgate export --with-secrets`.
     ///
     /// The exception are documents that are too large for one change: they follow the resources in batches. If that is
     /// interrupted, repeat the command.
     Apply(Box<apply::Apply>),
     /// Show what `dgate apply` would change
-    Diff(apply::Diff),
+    Diff(Box<diff::Diff>),
     /// Try a change on a growing share of the traffic, and roll it back if it performs worse
     Rollout {
         #[command(subcommand)]
         command: rollout::Rollout,
     },
-    /// List revisions, or show one in detail
+    /// List or follow revisions, show one in detail, or show who changed a resource
+    ///
+    /// For example: dgate revisions route shop/orders
     Revisions(history::Revisions),
     /// Return to the resources of an earlier revision; documents and secrets do not change
     Rollback(history::Rollback),
+    /// Revert what one revision changed, and nothing else
+    Undo(history::Undo),
     /// Print all resources as a bundle, in YAML or JSON
     ///
     /// Sensitive fields are left out, and `dgate apply` keeps the stored ones. --with-secrets FILE writes everything to
@@ -134,7 +151,8 @@ pub(super) enum Command {
 }
 
 impl Command {
-    pub(super) fn run(self) -> ExitCode {
+    /// `form` is the value of `--output`, for failures.
+    pub(super) fn run(self, form: Form) -> ExitCode {
         let done = |()| ExitCode::SUCCESS;
         let result = match self {
             Self::List(list) => list.run().map(done),
@@ -149,6 +167,7 @@ impl Command {
             Self::Rollout { command } => command.run(),
             Self::Revisions(revisions) => revisions.run().map(done),
             Self::Rollback(rollback) => rollback.run().map(done),
+            Self::Undo(undo) => undo.run().map(done),
             Self::Export(export) => export.run().map(done),
             Self::Cache { command } => command.run().map(done),
             Self::Certificate { command } => command.run().map(done),
@@ -159,7 +178,7 @@ impl Command {
             Self::Status(status) => status.run(),
             Self::Stats(stats) => stats.run().map(done),
         };
-        result.unwrap_or_else(|failure| failure.report())
+        result.unwrap_or_else(|failure| failure.report_in(form))
     }
 }
 

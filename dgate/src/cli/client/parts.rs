@@ -2,6 +2,8 @@
 //! in batches. A part that was applied already changes nothing, so each part and the whole command can be repeated.
 //!
 //! Dry runs check the documents of files before the first write. Those of a backup come from a gateway, and need none.
+//!
+//! With an owner, each request says which part it is. Otherwise the gateway would take it for all that the owner declares.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -15,7 +17,8 @@ use super::http::Api;
 use super::output::note;
 use super::{progress, table};
 use crate::admin::endpoints::APPLY;
-use crate::admin::messages::ApplyQuery;
+use crate::admin::messages::{ApplyQuery, Part};
+use crate::config::joined::Packed;
 use crate::config::{Diagnostic, Span};
 
 /// Maximum size of a batch in bytes, unless one document is larger. Other writes and the heartbeats of a cluster wait
@@ -25,6 +28,9 @@ const BYTES: usize = 1 << 20;
 /// Maximum number of documents in a batch.
 const COUNT: usize = 1000;
 
+/// Maximum number of documents of files that are sent as one change. The gateway needs about 6 KiB of memory for each.
+const WHOLE: usize = 20_000;
+
 /// Maximum number of changed documents that the result lists.
 const LISTED: usize = 100;
 
@@ -32,12 +38,49 @@ const LISTED: usize = 100;
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
-pub(super) const HINT: &str =
-    "nothing was changed; `dgate diff -f FILE` shows what a file would change";
+/// The hint for a bundle that the gateway has rejected.
+pub(super) fn hint(problem: &Problem) -> &'static str {
+    match problem.is("revision_mismatch") {
+        true => "nothing was changed; review `dgate diff` again, and pass its revision to --expect",
+        false => "nothing was changed; `dgate diff -f FILE` shows what a file would change",
+    }
+}
+
+/// The body of a request with the whole bundle.
+pub(super) fn whole(merged: &Merged) -> String {
+    let lists = merged.json.as_object().into_iter().flatten();
+    body(lists, merged.documents().iter().map(Packed::json))
+}
+
+/// Joins lists of resources, and documents that are JSON already.
+fn body<'a>(
+    lists: impl IntoIterator<Item = (&'a String, &'a Value)>,
+    documents: impl Iterator<Item = &'a str> + Clone,
+) -> String {
+    let mut body = String::from("{");
+    for (kind, items) in lists {
+        body += &format!("{}:{items},", json!(kind));
+    }
+    // A string that grows would need up to twice the memory.
+    let size: usize = documents.clone().map(|json| json.len() + 1).sum();
+    body.reserve_exact(size + 16);
+    body += r#""documents":["#;
+    for (at, json) in documents.enumerate() {
+        body += if at == 0 { "" } else { "," };
+        body += json;
+    }
+    body + "]}"
+}
 
 /// Whether a bundle gets smaller without its documents, and keeps its meaning.
 pub(super) fn can_split(merged: &Merged, query: &ApplyQuery) -> bool {
-    !documents(merged).is_empty() && !query.reload
+    !merged.documents().is_empty() && !query.reload
+}
+
+/// Whether a bundle is sent in parts without trying one change first.
+pub(super) fn must_split(merged: &Merged, query: &ApplyQuery) -> bool {
+    let has_many = merged.documents().len() > WHOLE && !merged.is_restore();
+    !merged.apart.is_empty() || has_many && can_split(merged, query)
 }
 
 /// Sends a bundle in parts. The result is like the response to one change, with `unlisted` for the number of changed
@@ -113,7 +156,8 @@ impl<'a> Parts<'a> {
         let collections = table::items(&merged.json["collections"]).iter();
         let mut known: HashSet<_> = collections.map(|item| path(item, &["name"])).collect();
         let (mut first, mut seen) = (Vec::new(), HashMap::new());
-        for (at, document) in documents(merged).iter().enumerate() {
+        for (at, document) in merged.documents().iter().enumerate() {
+            let document = &serde_json::from_str(document.json()).unwrap_or(Value::Null);
             if known.insert(path(document, &["collection"])) {
                 first.push(at);
             }
@@ -142,13 +186,10 @@ impl<'a> Parts<'a> {
 
     fn run(&mut self, dry_run: bool) -> Result<Value, Failure> {
         let merged = self.merged;
-        let item = |at: usize| Item(documents(merged)[at].to_string(), Some(at));
-        let lists = merged.json.as_object().into_iter().flatten();
-        let resources = lists
-            .filter(|(kind, _)| *kind != "documents")
-            .map(|(kind, items)| (kind.clone(), items.clone()));
+        let item = |at: usize| Item(merged.documents()[at].json().to_owned(), Some(at));
+        let resources = merged.json.as_object().cloned().unwrap_or_default();
         let first: Vec<_> = self.first.iter().copied().map(item).collect();
-        let result = self.post(&resources.collect(), &first, dry_run, true)?;
+        let result = self.post(&resources, &first, dry_run, Part::Resources)?;
         let result = result.map_err(|problem| self.failure(*problem, &first))?;
         if !dry_run {
             self.written = Some(first.len());
@@ -171,7 +212,7 @@ impl<'a> Parts<'a> {
             self.all(&mut pass, items)?;
         }
         let first = self.first.clone();
-        let rest = (0..documents(merged).len()).filter(|at| first.binary_search(at).is_err());
+        let rest = (0..merged.documents().len()).filter(|at| first.binary_search(at).is_err());
         self.all(&mut pass, rest.map(item).map(Ok))?;
         pass.result["unlisted"] = pass.changed.saturating_sub(LISTED).into();
         Ok(pass.result)
@@ -200,7 +241,7 @@ impl<'a> Parts<'a> {
         if items.is_empty() {
             return Ok(());
         }
-        let answer = match self.post(&pass.pending, items, pass.dry_run, false)? {
+        let answer = match self.post(&pass.pending, items, pass.dry_run, Part::Documents)? {
             Ok(answer) => answer,
             Err(problem) if problem.is_too_large() && items.len() > 1 => {
                 self.bytes = items.iter().map(|item| item.0.len()).sum::<usize>() / 2;
@@ -221,7 +262,7 @@ impl<'a> Parts<'a> {
     fn report(&self, Pass { sent, dry_run, .. }: &Pass) {
         let done = if *dry_run { "checked" } else { "applied" };
         let apart: Option<usize> = self.merged.apart.iter().map(|all| all.count()).sum();
-        progress::report(&match apart.map(|n| n + documents(self.merged).len()) {
+        progress::report(&match apart.map(|n| n + self.merged.documents().len()) {
             Some(all) => {
                 let bar = progress::bar(100.0 * *sent as f64 / all as f64);
                 format!("{bar} {sent} of {all} documents {done}")
@@ -236,19 +277,18 @@ impl<'a> Parts<'a> {
         resources: &Map<String, Value>,
         items: &[Item],
         dry_run: bool,
-        is_first: bool,
+        part: Part,
     ) -> Result<Result<Value, Box<Problem>>, Failure> {
+        let is_first = matches!(part, Part::Resources);
         let line = APPLY.with(&ApplyQuery {
             dry_run,
             prune: self.query.prune && is_first,
+            // Documents have no revisions, and the first part has changed the resources.
+            unchanged_since: self.query.unchanged_since.filter(|_| is_first),
+            part: self.query.owner.is_some().then_some(part),
             ..self.query.clone()
         });
-        let mut body = String::from("{");
-        for (kind, items) in resources {
-            body += &format!("{}:{items},", json!(kind));
-        }
-        let items: Vec<_> = items.iter().map(|item| item.0.as_str()).collect();
-        body += &format!(r#""documents":[{}]}}"#, items.join(","));
+        let body = body(resources, items.iter().map(|item| item.0.as_str()));
         let deadline = Instant::now() + RETRY_PERIOD;
         loop {
             let result = self
@@ -272,7 +312,7 @@ impl<'a> Parts<'a> {
     /// Converts the problem of a part, with the positions of its documents in the files.
     fn failure(&self, problem: Problem, items: &[Item]) -> Failure {
         let hint = match self.written {
-            None => HINT,
+            None => hint(&problem),
             Some(_) => "the gateway has rejected a batch of documents",
         };
         problem.of(self.what, hint, |error| {
@@ -305,7 +345,7 @@ impl Pass {
     fn note(&mut self, answer: &Value, items: &[Item]) {
         self.result["revision"] = answer["revision"].clone();
         self.sent += items.len();
-        // A diff shows the new documents, which it cannot find in the bundle of a large backup.
+        // An older gateway does not return the new documents, and a diff cannot find them in a large backup.
         let mut sent: Option<HashMap<_, _>> = None;
         for change in table::items(&answer["changes"]) {
             if change["kind"] != "document" {
@@ -316,7 +356,7 @@ impl Pass {
                 && let Some(changes) = self.result["changes"].as_array_mut()
             {
                 let mut change = change.clone();
-                if self.dry_run {
+                if self.dry_run && change.get("after").is_none() {
                     let sent = sent.get_or_insert_with(|| items.iter().map(Item::parsed).collect());
                     let after = change["key"].as_str().and_then(|key| sent.remove(key));
                     change["after"] = after.unwrap_or_default();
@@ -344,10 +384,6 @@ fn pending(merged: &Merged, answer: &Value) -> Map<String, Value> {
         ("namespaces".to_owned(), namespaces.into()),
         ("collections".to_owned(), collections.cloned().collect()),
     ])
-}
-
-fn documents(merged: &Merged) -> &[Value] {
-    table::items(&merged.json["documents"])
 }
 
 /// The namespace and these fields of an item, as in the key of a change.

@@ -14,7 +14,8 @@ use crate::cli::client::failure::{Failure, unless_closed};
 use crate::cli::client::http::Api;
 use crate::cli::client::output::{Form, Output, Paint, note, print, record};
 use crate::cli::client::table::items;
-use crate::cli::client::write::warn;
+use crate::cli::client::wait::Wait;
+use crate::cli::client::written::warn;
 use crate::cli::client::{Client, changes, progress};
 
 const WHAT: &str = "apply";
@@ -29,6 +30,7 @@ pub(in crate::cli::client) fn roll_out(
     settings: &Settings,
     message: Option<&str>,
     prune: bool,
+    wait: Option<Wait>,
 ) -> Result<ExitCode, Failure> {
     let (api, output) = (client.connection.open()?, &client.output);
     let body = start::body(WHAT, merged, settings.to_json(message)?)?;
@@ -41,7 +43,11 @@ pub(in crate::cli::client) fn roll_out(
     for rollout in rollouts.iter().filter(is_followed) {
         note_other_settings(rollout, &body);
     }
-    unless_closed(show(&answer, &rollouts, output, settings.watch))?;
+    let show = || unless_closed(show(&answer, &rollouts, output, settings.watch));
+    match wait {
+        Some(wait) => wait.for_nodes(&answer, output, show)?,
+        None => show()?,
+    }
     match settings.watch {
         true => watch::follow(&api, rollouts, output),
         false => Ok(ExitCode::SUCCESS),
@@ -59,7 +65,7 @@ fn send(api: &Api, merged: &Merged, body: &Value, prune: bool) -> Result<Value, 
         }
         // An older gateway can only start a rollout.
         Err(problem) if problem.is_unknown_call() && !prune => {
-            Ok(json!({"rollouts": [start::send(api, WHAT, merged, body.clone())?]}))
+            Ok(json!({"rollouts": [start::send(api, WHAT, merged, body.clone(), false)?]}))
         }
         Err(problem) => Err(problem.of(WHAT, HINT, |error| start::place(merged, error))),
     }

@@ -13,21 +13,21 @@ pub(super) use settings::Settings;
 
 use std::process::ExitCode;
 
-use serde::Serialize;
 use serde_json::Value;
 
-use super::Client;
 use super::failure::Failure;
 use super::http::Api;
+use super::line::RequestLine;
 use super::output::{Form, note};
 use super::resources::pages;
 use super::table::plain;
-use crate::admin::Endpoint;
+use super::written::show_dry_run;
+use super::{Client, Trial};
 use crate::admin::endpoints::{
     ABORT_ROLLOUT, END_ROLLOUT_STEP, GET_ROLLOUT, LIST_ROLLOUTS, PAUSE_ROLLOUT, PROMOTE_ROLLOUT,
     RESUME_ROLLOUT,
 };
-use crate::admin::messages::{NoQuery, StepQuery};
+use crate::admin::messages::StepQuery;
 
 const HINT: &str = "`dgate rollout list` shows the rollouts";
 
@@ -57,15 +57,15 @@ pub(in crate::cli) enum Rollout {
     /// Without an ID and without a rollout in progress, it shows the newest one.
     Diff(diff::Diff),
     /// Hold a rollout at its current share
-    Pause(One),
+    Pause(Action),
     /// Continue a paused rollout in the same step, with fresh figures
-    Resume(One),
+    Resume(Action),
     /// End the current step now, such as `hold`; after the last step, commit the change
     Next(Next),
     /// Commit the change for all traffic now, regardless of the guard
-    Promote(One),
+    Promote(Action),
     /// Return all traffic to the live version, and discard the change
-    Abort(One),
+    Abort(Action),
 }
 
 /// Arguments of `dgate rollout list`.
@@ -88,6 +88,15 @@ pub(in crate::cli) struct One {
     client: Client,
 }
 
+/// Arguments of a command that controls a rollout.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Action {
+    #[command(flatten)]
+    trial: Trial,
+    #[command(flatten)]
+    one: One,
+}
+
 /// Arguments of `dgate rollout next`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Next {
@@ -95,7 +104,7 @@ pub(in crate::cli) struct Next {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     step: Option<u64>,
     #[command(flatten)]
-    one: One,
+    action: Action,
 }
 
 impl Rollout {
@@ -112,14 +121,17 @@ impl Rollout {
                 one.client.output.show(&rollout, view::details)?;
             }
             Self::Diff(diff) => diff.run()?,
-            Self::Pause(one) => one.act("pause", &PAUSE_ROLLOUT, &NoQuery {})?,
-            Self::Resume(one) => one.act("resume", &RESUME_ROLLOUT, &NoQuery {})?,
-            Self::Next(Next { step, one }) => {
-                let step = step.map(|step| (step - 1) as usize);
-                one.act("next", &END_ROLLOUT_STEP, &StepQuery { step })?;
+            Self::Pause(action) => action.run("pause", |id| PAUSE_ROLLOUT.at(&[id]))?,
+            Self::Resume(action) => action.run("resume", |id| RESUME_ROLLOUT.at(&[id]))?,
+            Self::Next(Next { step, action }) => {
+                let query = StepQuery {
+                    step: step.map(|step| (step - 1) as usize),
+                    ..StepQuery::default()
+                };
+                action.run("next", |id| END_ROLLOUT_STEP.line(&[id], &query))?;
             }
-            Self::Promote(one) => one.act("promote", &PROMOTE_ROLLOUT, &NoQuery {})?,
-            Self::Abort(one) => one.act("abort", &ABORT_ROLLOUT, &NoQuery {})?,
+            Self::Promote(action) => action.run("promote", |id| PROMOTE_ROLLOUT.at(&[id]))?,
+            Self::Abort(action) => action.run("abort", |id| ABORT_ROLLOUT.at(&[id]))?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -153,20 +165,6 @@ impl One {
         Ok((api, rollout))
     }
 
-    fn act<Q: Serialize + Default>(
-        &self,
-        action: &str,
-        endpoint: &Endpoint<Q>,
-        query: &Q,
-    ) -> Result<(), Failure> {
-        let what = format!("rollout {action}");
-        let api = self.client.connection.open()?;
-        let id = self.id(&api, &what, |_| None)?;
-        let answer = api.call(&endpoint.line(&[&id], query), None)?;
-        let rollout = answer.or_fail(&what, HINT)?;
-        Ok(self.client.output.done(&rollout, view::headline)?)
-    }
-
     /// The id of the rollout. `fallback` chooses one if there is no id and none is in progress.
     fn id(
         &self,
@@ -192,6 +190,21 @@ impl One {
         let found = active.first().copied().or_else(|| fallback(&all));
         let none = || Failure::new(what, "no rollout is in progress", HINT);
         found.map(id_of).ok_or_else(none)
+    }
+}
+
+impl Action {
+    /// `line` makes the request for the id of the rollout.
+    fn run(&self, name: &str, line: impl FnOnce(&str) -> RequestLine) -> Result<(), Failure> {
+        let (what, client) = (format!("rollout {name}"), &self.one.client);
+        let api = client.connection.open()?;
+        let id = self.one.id(&api, &what, |_| None)?;
+        let answer = api.call(&self.trial.add_to(line(&id)), None)?;
+        let answer = answer.or_fail(&what, HINT)?;
+        match self.trial.dry_run {
+            true => show_dry_run(&client.output, &answer),
+            false => Ok(client.output.done(&answer, view::headline)?),
+        }
     }
 }
 

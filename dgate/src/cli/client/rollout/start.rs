@@ -1,35 +1,32 @@
 //! `dgate rollout start`: starts one rollout, or fails.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::ValueHint;
 use http::StatusCode;
 use serde_json::Value;
 
 use super::settings::Settings;
 use super::watch;
 use crate::admin::endpoints::START_ROLLOUT;
-use crate::cli::client::Client;
 use crate::cli::client::backup::Passphrase;
-use crate::cli::client::bundle::Merged;
+use crate::cli::client::bundle::{Merged, Purpose, Sources};
 use crate::cli::client::failure::{Failure, unless_closed};
 use crate::cli::client::http::Api;
 use crate::cli::client::output::print;
 use crate::cli::client::progress;
-use crate::cli::client::write::warn;
-use crate::cli::words::Words;
+use crate::cli::client::written::{show_dry_run, warn};
+use crate::cli::client::{Client, Trial};
 use crate::config::{Diagnostic, steps};
 
 /// Arguments of `dgate rollout start`.
 #[derive(clap::Args)]
+#[command(mut_arg("dry_run", |flag| flag.conflicts_with("watch")))]
+#[command(mut_arg("message", |text| text.help("Comment for the rollout and its revision")))]
 pub(in crate::cli) struct Start {
-    /// Bundles, or configuration files with `resources`; `-` for stdin. Several files are one change
-    #[arg(short = 'f', long = "file", required = true, num_args = 1.., value_name = "FILE", value_hint = ValueHint::FilePath)]
-    files: Vec<PathBuf>,
-    /// Comment for the rollout and its revision
-    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
-    message: Option<String>,
+    #[command(flatten)]
+    sources: Sources,
+    #[command(flatten)]
+    trial: Trial,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -39,15 +36,15 @@ pub(in crate::cli) struct Start {
 impl Start {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         let what = "rollout start";
-        let merged = Merged::read(
-            &self.files,
-            &Passphrase::default(),
-            &self.client.connection,
-            what,
-        )?;
-        let (api, output) = (self.client.connection.open()?, &self.client.output);
-        let settings = self.settings.to_json(self.message.as_deref())?;
-        let rollout = send(&api, what, &merged, body(what, &merged, settings)?)?;
+        let (Client { connection, output }, dry_run) = (&self.client, self.trial.dry_run);
+        let merged =
+            (self.sources).read(&Passphrase::default(), connection, what, Purpose::Apply)?;
+        let api = connection.open()?;
+        let settings = self.settings.to_json(self.trial.message.as_deref())?;
+        let rollout = send(&api, what, &merged, body(what, &merged, settings)?, dry_run)?;
+        if dry_run {
+            return show_dry_run(output, &rollout).map(|()| ExitCode::SUCCESS);
+        }
         let id = format!("{}\n", rollout["id"]);
         if !self.settings.watch {
             output.done(&rollout, |_| id)?;
@@ -67,25 +64,34 @@ pub(super) fn body(what: &str, merged: &Merged, mut body: Value) -> Result<Value
         let cause = "the backup contains documents, which cannot be rolled out";
         return Err(Failure::new(what, cause, "use `dgate apply -f FILE`"));
     }
-    body["changes"] = merged.json.clone();
+    body["changes"] = merged.whole();
     if let Some(fields) = body.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
     Ok(body)
 }
 
-/// Starts a rollout.
+/// Starts a rollout, or tries to.
 pub(super) fn send(
     api: &Api,
     what: &str,
     merged: &Merged,
     mut body: Value,
+    dry_run: bool,
 ) -> Result<Value, Failure> {
-    if let (None, Some(namespace)) = (body.get("namespace"), common_namespace(&merged.json)) {
+    let line = Trial {
+        dry_run,
+        message: None,
+    }
+    .add_to(START_ROLLOUT.at(&[]));
+    if let (None, Some(namespace)) = (
+        body.get("namespace"),
+        common_namespace(&body["changes"]).map(str::to_owned),
+    ) {
         body["namespace"] = namespace.into();
     }
     let answer = progress::during(what, &merged.on_the_way_to(api.base()), || {
-        api.call(&START_ROLLOUT.at(&[]), Some(&body))
+        api.call(&line, Some(&body))
     })?;
     let rollout = answer.json().map_err(|problem| {
         let hint = match problem.status {

@@ -1,0 +1,137 @@
+//! `dgate diff`: shows what `dgate apply` or a reload would change.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::ValueHint;
+use serde_json::Value;
+
+use super::apply::{BundleFiles, send};
+use super::bundle::{Merged, Purpose};
+use super::failure::{Failure, unless_closed};
+use super::http::Api;
+use super::output::{Paint, note};
+use super::table::items;
+use super::target::Target;
+use super::written::warn;
+use super::{Client, changes, parts};
+use crate::admin::messages::ApplyQuery;
+use crate::config::Node;
+use crate::ledger::sealed_records::is_sealed;
+use crate::resource::{Key, Kind, Spec, is_read_only};
+
+const WHAT: &str = "diff";
+
+/// Exit code of `--exit-code` if there are changes, because 1 and 2 mean errors.
+const DIFFERENT: u8 = 3;
+
+/// Arguments of `dgate diff`.
+#[derive(clap::Args)]
+#[command(mut_arg("files", |files| files.required(false).required_unless_present("config")))]
+pub(in crate::cli) struct Diff {
+    #[command(flatten)]
+    input: BundleFiles,
+    /// Show what a reload (SIGHUP) of this configuration file would change
+    #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath,
+        conflicts_with_all = ["files", "overlays", "owner", "prune", "bypass_document_validation"])]
+    config: Option<PathBuf>,
+    /// Show `${NAME}` instead of the new and the old value of a variable, for logs that others can read
+    #[arg(long)]
+    hide_variables: bool,
+    /// Exit with code 3 if there are differences
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    client: Client,
+}
+
+impl Diff {
+    pub(super) fn run(&self) -> Result<ExitCode, Failure> {
+        let (client, hide_variables) = (&self.client, self.hide_variables);
+        let merged = match &self.config {
+            None => (self.input).read(client, WHAT, Purpose::Diff { hide_variables })?,
+            Some(config) => Merged::of_reload(config, &client.connection, WHAT, hide_variables)?,
+        };
+        let query = ApplyQuery {
+            dry_run: true,
+            reload: self.config.is_some(),
+            ..self.input.query(&merged)
+        };
+        let api = client.connection.open()?;
+        let sent = send(&api, WHAT, &merged, &query);
+        let sent = sent.map_err(|failure| match hide_variables {
+            true => failure.hiding(|text| merged.hidden(text)),
+            false => failure,
+        })?;
+        let mut answer = sent.json();
+        let mut declared = None;
+        for change in answer["changes"].as_array_mut().into_iter().flatten() {
+            complete(change, &api, |key| {
+                let all = declared.get_or_insert_with(|| declarations(&merged.whole()));
+                all.remove(key).unwrap_or_default()
+            })?;
+        }
+        merged.hide(&mut answer);
+        warn(&answer);
+        let none = items(&answer["changes"]).is_empty();
+        if none && client.output.is_for_people() {
+            note("nothing would change");
+        }
+        unless_closed(client.output.show(&answer, |answer| {
+            changes::detailed(&answer["changes"], Paint::for_stdout()) + &parts::unlisted(answer)
+        }))?;
+        match self.exit_code && !none {
+            true => Ok(ExitCode::from(DIFFERENT)),
+            false => Ok(ExitCode::SUCCESS),
+        }
+    }
+}
+
+/// Adds the resource before and after a change, which an older gateway leaves out.
+fn complete(
+    change: &mut Value,
+    api: &Api,
+    declared: impl FnOnce(&(Kind, String)) -> Value,
+) -> Result<(), Failure> {
+    let text = |name: &str| change[name].as_str().unwrap_or_default();
+    let (op, key) = (text("op"), text("key").to_owned());
+    // An unknown kind is shown without its fields.
+    let Some(kind) = Kind::parse(text("kind")) else {
+        return Ok(());
+    };
+    let (is_new, is_gone) = (op == "create", op == "delete");
+    if change.get("before").is_none() && !is_new {
+        let target = Target::parse(kind, &key)?;
+        let mut before = api.call(&target.get(), None)?.json().unwrap_or_default();
+        if let Some(fields) = before.as_object_mut() {
+            fields.retain(|name, _| !is_read_only(name));
+        }
+        change["before"] = before;
+    }
+    if change.get("after").is_none() && !is_gone {
+        change["after"] = declared(&(kind, key.clone()));
+    }
+    // A backup has the private keys of automatic certificates in such records.
+    let mut path = key.splitn(3, '/');
+    let [namespace, collection] = [path.next(), path.next()].map(Option::unwrap_or_default);
+    if kind == Kind::Document && is_sealed(&Key::document(namespace, collection, "")) {
+        for side in ["before", "after"] {
+            change[side]
+                .as_object_mut()
+                .map(|fields| fields.remove("data"));
+        }
+    }
+    Ok(())
+}
+
+/// The resources of a bundle by kind and key, in the format of the gateway's responses: without defaults and sensitive
+/// fields.
+fn declarations(bundle: &Value) -> HashMap<(Kind, String), Value> {
+    let of_kind = |kind: Kind| {
+        let read = move |item| Spec::read(kind, &Node::from_json(item), "").ok();
+        let specs = items(&bundle[kind.plural()]).iter().filter_map(read);
+        specs.map(move |spec| ((kind, spec.key().path()), spec.to_json()))
+    };
+    Kind::ALL.into_iter().flat_map(of_kind).collect()
+}

@@ -1,0 +1,47 @@
+//! Keeps a gateway of an older release from doing something else than it was asked.
+//!
+//! `apply` rejects unknown parameters in all releases. Other writes ignored them, so a dry run would make its change and
+//! a message would be lost. Before such a write, a read shows whether the gateway knows them.
+
+use http::StatusCode;
+
+use super::failure::{Failure, Problem, UPGRADE};
+use super::line::RequestLine;
+use crate::admin::endpoints::{APPLY, LIST_RESOURCES, LIST_ROLLOUTS, ROLLBACK};
+use crate::config::Diagnostic;
+
+/// A read that succeeds only if the gateway knows an option.
+pub(super) struct Probe {
+    option: &'static str,
+    pub(super) line: RequestLine,
+}
+
+impl Probe {
+    /// The probe for a request, if a gateway could ignore one of its parameters.
+    pub(super) fn before(line: &RequestLine) -> Option<Self> {
+        if line.method.is_safe() || line.is_for(APPLY.path) {
+            return None;
+        }
+        let owners = || LIST_RESOURCES.at(&["namespace"]).and("owner", "none");
+        // Each read came with the same release as the parameter.
+        let (option, read) = match (line.has("dry_run"), line.has("message")) {
+            (true, false) if line.is_for(ROLLBACK.path) => ("--dry-run", LIST_ROLLOUTS.at(&[])),
+            (true, _) => ("--dry-run", owners()),
+            (false, true) => ("--message", owners()),
+            (false, false) => return None,
+        };
+        let line = read.and("limit", "1");
+        Some(Self { option, line })
+    }
+
+    /// The failure of the command, if the gateway at `base` has rejected the probe.
+    pub(super) fn failure(&self, problem: Problem, base: &str) -> Failure {
+        match problem.status {
+            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND if problem.is_from_gateway => {
+                let cause = format!("{base} does not support it for this command");
+                Failure::new(self.option, cause, UPGRADE).coded("unsupported")
+            }
+            _ => problem.of(self.option, "nothing was changed", Diagnostic::to_string),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The options that every command for a change has.
+
+use super::line::RequestLine;
+use crate::cli::words::Words;
+
+/// Tries a change, or gives its reason.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Trial {
+    /// Validate and show the changes, without making them
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Comment for the revision
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true, value_parser = Words)]
+    pub(super) message: Option<String>,
+}
+
+impl Trial {
+    /// Adds both options to the query of a request.
+    pub(super) fn add_to(&self, mut line: RequestLine) -> RequestLine {
+        if self.dry_run {
+            line = line.and("dry_run", "true");
+        }
+        match &self.message {
+            Some(message) => line.and("message", message),
+            None => line,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Explains a request that got no response: what to check, and whether a change may have been made.
+
+use std::io;
+
+use super::failure::{Failure, PERHAPS_DONE, UNCONFIRMED};
+use super::line::RequestLine;
+
+/// The failure of a request to the Admin API at `base`.
+pub(super) fn unreachable(base: &str, line: &RequestLine, error: &ureq::Error) -> Failure {
+    let hint = match (tls_error(error), error) {
+        (Some(tls), _) => tls_hint(tls),
+        (None, ureq::Error::Timeout(_)) => {
+            "the server accepts connections but does not respond: is it the Admin API?"
+        }
+        // A TLS server closes the connection if there is no handshake.
+        (None, ureq::Error::Protocol(_)) if base.starts_with("http:") => {
+            "does it speak HTTPS? try https://"
+        }
+        (None, ureq::Error::Io(io)) if base.starts_with("http:") && was_ended(io.kind()) => {
+            "does it speak HTTPS? try https://"
+        }
+        _ => {
+            "is `dgate serve` running there? --admin or DGATE_ADMIN_API sets the address of its Admin API"
+        }
+    };
+    let (code, hint) = match line.is_write() && may_have_arrived(error) {
+        true => (UNCONFIRMED, format!("{hint}; {PERHAPS_DONE}")),
+        false => ("unreachable", hint.to_owned()),
+    };
+    let cause = match error {
+        ureq::Error::Io(io) => io.to_string(),
+        other => other.to_string(),
+    };
+    Failure::new(
+        format_args!("{} {base}{}", line.method, line.path),
+        cause,
+        hint,
+    )
+    .coded(code)
+}
+
+/// Whether a failed request may have reached the server.
+fn may_have_arrived(error: &ureq::Error) -> bool {
+    use ureq::Timeout::{Connect, Resolve};
+    match error {
+        ureq::Error::Io(io) => tls_error(error).is_none() && was_ended(io.kind()),
+        ureq::Error::Timeout(step) => !matches!(step, Connect | Resolve),
+        ureq::Error::Protocol(_) | ureq::Error::BodyStalled => true,
+        _ => false,
+    }
+}
+
+fn was_ended(kind: io::ErrorKind) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(
+        kind,
+        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+    )
+}
+
+fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
+    match error {
+        ureq::Error::Rustls(error) => Some(error),
+        ureq::Error::Io(io) => io.get_ref()?.downcast_ref(),
+        _ => None,
+    }
+}
+
+/// The hint for a failed TLS handshake.
+fn tls_hint(error: &rustls::Error) -> &'static str {
+    use rustls::{CertificateError as Bad, Error};
+    match error {
+        // An error of webpki for which rustls has no variant.
+        Error::InvalidCertificate(Bad::Other(other))
+            if format!("{other:?}").contains("CaUsedAsEndEntity") =>
+        {
+            "the Admin API's certificate belongs to an authority (CA:TRUE), not to a server: create one with \
+             `openssl req -x509 … -addext basicConstraints=critical,CA:FALSE`, see docs/admin-api.md"
+        }
+        Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
+            "--ca-cert FILE trusts a private authority or a self-signed certificate"
+        }
+        Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
+            "the Admin API's certificate is for other names: use one of them in --admin, or make one whose \
+             subjectAltName has this one"
+        }
+        Error::InvalidCertificate(Bad::Expired | Bad::ExpiredContext { .. }) => {
+            "the Admin API's certificate has expired: renew it and start the gateway again"
+        }
+        Error::InvalidMessage(_) => "does it speak HTTPS? try http://",
+        _ => "does it speak HTTPS? --ca-cert FILE trusts a private certificate authority",
+    }
+}

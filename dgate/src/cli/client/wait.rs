@@ -1,0 +1,188 @@
+//! `dgate apply --wait`: waits until the gateway accepts changes, and then until all nodes of its cluster have the change.
+//!
+//! Both steps read the status of the cluster, which a single gateway answers with 404. `/readyz` does not fit: a gateway
+//! may be unready until it gets this change.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use super::failure::Failure;
+use super::http::{Api, Connection};
+use super::line::RequestLine;
+use super::output::{Form, Output};
+use super::progress;
+use super::table::items;
+use crate::admin::API;
+use crate::config::{self, Diagnostic};
+
+const WHAT: &str = "apply";
+
+/// The pause between two questions.
+const POLL: Duration = Duration::from_millis(200);
+
+/// Minimum time for one answer. A gateway needs longer if one of its nodes hangs.
+const ANSWER: Duration = Duration::from_secs(3);
+
+/// One time limit for both steps. The change between them does not count, because a large one takes minutes.
+pub(super) struct Wait {
+    api: Api,
+    limit: config::Duration,
+    /// The time that the first step has taken.
+    spent: Duration,
+}
+
+/// The result of one question.
+enum Status {
+    Single,
+    Cluster(Value),
+    /// The reason why there is no answer yet.
+    Unavailable(String),
+}
+
+impl Wait {
+    /// Waits until the gateway accepts changes.
+    pub(super) fn for_gateway(
+        connection: &Connection,
+        limit: config::Duration,
+    ) -> Result<Self, Failure> {
+        let api = connection.open_within(ANSWER.max(*limit))?;
+        let (spent, begun) = (Duration::ZERO, Instant::now());
+        let mut wait = Self { api, limit, spent };
+        wait.until_available(begun)?;
+        wait.spent = begun.elapsed();
+        Ok(wait)
+    }
+
+    fn until_available(&self, begun: Instant) -> Result<(), Failure> {
+        let base = self.api.base();
+        progress::during(WHAT, &format!("waiting for {base}"), || {
+            loop {
+                let why = match self.status()? {
+                    Status::Single => return Ok(()),
+                    Status::Cluster(status) => match status["problem"].as_str() {
+                        Some(problem) => problem.to_owned(),
+                        None => return Ok(()),
+                    },
+                    Status::Unavailable(why) => why,
+                };
+                if !self.pause(begun) {
+                    let cause = format!("{base} is not available after {}: {why}", self.limit);
+                    let hint = "nothing was changed; --admin or DGATE_ADMIN_API sets the address of the Admin API";
+                    return Err(Failure::new(WHAT, cause, hint).coded("timeout"));
+                }
+            }
+        })
+    }
+
+    /// Waits until every node has the change in a response, which `show` prints. People see it at once. JSON comes last,
+    /// so that stdout has either the response or the failure.
+    pub(super) fn for_nodes(
+        &self,
+        answer: &Value,
+        output: &Output,
+        show: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let revision = answer["revision"].as_u64().unwrap_or_default();
+        match output.form {
+            Form::Json => self.for_revision(revision).and_then(|()| show()),
+            _ => show().and_then(|()| self.for_revision(revision)),
+        }
+    }
+
+    fn for_revision(&self, revision: u64) -> Result<(), Failure> {
+        let applied = format!("revision {revision} is applied and stays");
+        // Documents have no revisions, so the position in the log counts too.
+        let mut index = None;
+        let (mut behind, begun) = (BTreeMap::new(), Instant::now());
+        progress::during(WHAT, "waiting for the nodes", || {
+            loop {
+                let why = match self.status().map_err(|failure| failure.hinting(&applied))? {
+                    Status::Single => return Ok(()),
+                    Status::Unavailable(why) => format!("the nodes are unknown: {why}"),
+                    Status::Cluster(status) => {
+                        let nodes = items(&status["nodes"]);
+                        let index = *index.get_or_insert_with(|| highest_index(nodes));
+                        let lag = |node: &Value| {
+                            Some((node["id"].as_u64()?, why_behind(node, revision, index)?))
+                        };
+                        behind = nodes.iter().filter_map(lag).collect();
+                        let ids: Vec<_> = behind.keys().map(u64::to_string).collect();
+                        match ids.as_slice() {
+                            [] => return Ok(()),
+                            [id] => format!("node {id} does not have the change"),
+                            ids => format!("nodes {} do not have the change", ids.join(", ")),
+                        }
+                    }
+                };
+                progress::report(&why);
+                if !self.pause(begun) {
+                    let cause = format!("timeout after {}: {why}", self.limit);
+                    let hint = format!("{applied}; `dgate cluster status` shows the nodes");
+                    let lines = behind.iter().map(|(id, why)| format!("  node {id}: {why}"));
+                    return Err(Failure::new(WHAT, cause, hint)
+                        .coded("timeout")
+                        .listing(lines.collect())
+                        .with("revision", revision.into())
+                        .with("nodes", behind.keys().copied().collect()));
+                }
+            }
+        })
+    }
+
+    /// Fails only with what waiting does not cure, such as a wrong key.
+    fn status(&self) -> Result<Status, Failure> {
+        // Not from the table of endpoints: the gateway may have the feature `cluster`, and this program not.
+        let line = RequestLine {
+            method: Method::GET,
+            path: format!("{API}/cluster"),
+        };
+        let problem = match self.api.call(&line, None).map(|answer| answer.json()) {
+            Ok(Ok(status)) => return Ok(Status::Cluster(status)),
+            Ok(Err(problem)) => problem,
+            Err(failure) => return Ok(Status::Unavailable(failure.summary().to_owned())),
+        };
+        let is_refused = matches!(
+            problem.status,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
+        );
+        if is_refused || problem.is_foreign {
+            return Err(problem.of(WHAT, "", Diagnostic::to_string));
+        }
+        // A load balancer may respond with 404 too, until it has a gateway.
+        Ok(match problem.status {
+            StatusCode::NOT_FOUND if problem.is_from_gateway => Status::Single,
+            status => Status::Unavailable(format!("the response is {status}")),
+        })
+    }
+
+    /// Sleeps before the next question. Returns `false` if the time is over.
+    fn pause(&self, begun: Instant) -> bool {
+        let left = self.limit.saturating_sub(self.spent + begun.elapsed());
+        std::thread::sleep(POLL.min(left));
+        !left.is_zero()
+    }
+}
+
+fn highest_index(nodes: &[Value]) -> u64 {
+    let all = nodes.iter().filter_map(|n| n["applied_index"].as_u64());
+    all.max().unwrap_or_default()
+}
+
+/// Why a node does not serve the change yet. Older gateways report neither `applied_index` nor `stale`.
+fn why_behind(node: &Value, revision: u64, index: u64) -> Option<String> {
+    let own = node["applied_revision"].as_u64();
+    let has_change = own >= Some(revision)
+        && node["applied_index"].as_u64().is_none_or(|at| at >= index)
+        && node["stale"] != true;
+    if has_change && node["reachable"] != false {
+        return None;
+    }
+    Some(match (node["problem"].as_str(), own) {
+        (Some(problem), _) => problem.to_owned(),
+        (None, Some(own)) => format!("it is catching up, at revision {own}"),
+        (None, None) => "it has not answered".to_owned(),
+    })
+}
