@@ -189,15 +189,16 @@ install:
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" tarball deb program
     cargo package --workspace --locked --no-verify --allow-dirty --quiet
 
-# Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring and of the dashboard
+# Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring, of the dashboard and of generated clients
 [group('verify')]
 node:
     @just binary
     npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
+    npm --prefix tests/node/clients ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
         dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
-        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/kubernetes tests/soak tests/node/*.ts
+        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/kubernetes tests/soak tests/node/*.ts tests/node/clients/*.ts
     tests/node/node_modules/.bin/tsc -p dgate/src/admin/dashboard/page
     tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
