@@ -61,7 +61,8 @@ async fn a_healthy_gateway_says_so_and_names_its_listeners() {
     assert_eq!(status["health"], "ok");
     assert_eq!(status["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(status["traffic"]["error_rate"], Value::Null);
-    let caller = json!({"name": "admin", "auth": "none", "can_write": true});
+    let grants = [json!({"role": "admin", "namespaces": null, "hosts": []})];
+    let caller = json!({"name": "admin", "auth": "none", "can_write": true, "grants": grants});
     assert_eq!(status["caller"], caller);
     let listeners = status["listeners"].as_array().unwrap();
     let kinds: Vec<_> = (listeners.iter())
@@ -104,7 +105,8 @@ async fn it_needs_credentials_and_says_who_asks_and_whether_it_may_write() {
     let place = client(&process);
     fails(&place, &["status", "--exit-code"], 1, &["key"]);
     let status = json_of(&place, &["status", "--key", key]);
-    let caller = json!({"name": "ann", "auth": "key", "can_write": false});
+    let grants = [json!({"role": "admin", "namespaces": null, "hosts": []})];
+    let caller = json!({"name": "ann", "auth": "key", "can_write": false, "grants": grants});
     assert_eq!(status["caller"], caller);
     assert!(!status.to_string().contains(key));
 }

@@ -109,7 +109,7 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
         ),
         (of_key("role: veiwer"), "viewer"),
         (of_key("role: null"), "empty"),
-        (of_key("namespaces: []"), "namespaces"),
+        (of_key("namespaces: []"), "at least 1"),
         (of_key("namespaces: null"), "empty"),
         (of_key("namespaces: ['shop-*']"), "shop-*"),
         (of_key("namespaces: [plugins.dgate.internal]"), "records"),
@@ -118,7 +118,7 @@ fn check_refuses_entries_that_would_allow_more_than_they_say() {
             of_key("namespaces: [shop], hosts: ['*shop.test']"),
             "*.shop.example.com",
         ),
-        (of_jwt("[]"), "grants"),
+        (of_jwt("[]"), "at least 1"),
         (of_jwt("null"), "empty"),
         (of_jwt("[{claim: groups}]"), "value"),
         (
