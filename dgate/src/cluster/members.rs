@@ -329,6 +329,13 @@ impl Cluster {
             address: address.to_owned(),
             ..self.greet(id, address).await?.member
         };
+        // It would drop the owners from its copy, and delete other resources than the rest after its upgrade.
+        let state = self.control.state();
+        if !member.commands.contains('w') && state.all().any(|(_, stored)| stored.owner.is_some()) {
+            return refuse(format!(
+                "the release of node {id} does not know owners, which this cluster uses: upgrade that node first"
+            ));
+        }
         self.raft
             .add_learner(id, member, false)
             .await

@@ -310,6 +310,10 @@ async fn a_dry_run_shows_the_changes_of_a_reload() {
     let mut shown = shown.json()["changes"].as_array().unwrap().clone();
     // Ignores `mark`, which the dry run did not contain.
     shown.retain(|change| change["key"] != "mark");
+    for change in &mut shown {
+        let fields = change.as_object_mut().unwrap();
+        assert_ne!(fields.remove("before"), fields.remove("after"));
+    }
     gateway.reload(next).await;
     let revision = gateway.ask("GET", "revision?limit=1", None).await.json();
     let mut made = revision["items"][0]["changes"].as_array().unwrap().clone();

@@ -5,9 +5,10 @@ use crate::admin::blocking::{change_by, commit, off_the_runtime};
 use crate::admin::call::{Answer, Call, raw_json};
 use crate::admin::messages::{ApplyQuery, Part};
 use crate::admin::problem::Refusal;
+use crate::config::Format;
 use crate::control::{Applied, ChangeSet, Options};
 use crate::ledger;
-use crate::resource::read_bundle;
+use crate::resource::{Bundle, read_bundle, read_json_bundle};
 
 /// Maximum length of the name of an owner.
 const MAX_OWNER: usize = 128;
@@ -17,8 +18,7 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> Answer {
     if call.query.reload {
         return respond(try_reload(call).await?).await;
     }
-    // The parsed body is much larger than the bundle, so it ends here.
-    let bundle = read_bundle(&call.node()?).map_err(Refusal::invalid)?;
+    let bundle = read(&call)?;
     let (shared, query) = (call.shared.clone(), call.query.clone());
     drop(call);
     let options = Options {
@@ -40,6 +40,18 @@ pub(super) async fn apply(call: Call<ApplyQuery>) -> Answer {
         ..ChangeSet::bundle(bundle)
     };
     respond(commit(&shared, change, options).await?).await
+}
+
+/// Reads JSON without a tree of all documents, which would be as large as the bundle. Other formats and invalid syntax
+/// take the usual way.
+fn read(call: &Call<ApplyQuery>) -> Answer<Bundle> {
+    let text = std::str::from_utf8(&call.bytes).ok();
+    let json = text.filter(|_| call.format() == Format::Json);
+    let bundle = match json.and_then(read_json_bundle) {
+        Some(read) => read,
+        None => read_bundle(&call.node()?),
+    };
+    bundle.map_err(Refusal::invalid)
 }
 
 async fn try_reload(call: Call<ApplyQuery>) -> Answer<Applied> {

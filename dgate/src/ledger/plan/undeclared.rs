@@ -30,14 +30,11 @@ impl Plan<'_> {
             .filter(|key| goes(key) && !located.contains_key(*key));
         let (namespaces, within): (Vec<_>, Vec<_>) =
             extra.cloned().partition(|key| key.kind == Kind::Namespace);
+        let (secrets, within): (Vec<_>, Vec<_>) =
+            (within.into_iter()).partition(|key| key.kind == Kind::Secret);
         for key in within {
             match self.holds_documents(&key)? {
                 true => self.keep_pruned(key, "documents"),
-                false if key.kind == Kind::Secret => {
-                    let detail =
-                        "not pruned because it is a secret: delete it, or declare it".to_owned();
-                    self.kept.push(Warning { key, detail });
-                }
                 false => self.delete_undeclared(key),
             }
         }
@@ -47,6 +44,10 @@ impl Plan<'_> {
                 _ if key.name == "default" => self.empty_default(key),
                 held => self.keep_pruned(key, &names(&held[..held.len().min(NAMED)])),
             }
+        }
+        for key in secrets {
+            let detail = "not pruned because it is a secret: delete it, or declare it".to_owned();
+            self.kept.push(Warning { key, detail });
         }
         Ok(())
     }
