@@ -7,11 +7,9 @@ use super::HINT;
 use crate::admin::endpoints::ROLLBACK;
 use crate::admin::messages::{self, RollbackQuery};
 use crate::cli::client::apply::report;
-use crate::cli::client::failure::Failure;
-use crate::cli::client::{Client, Trial};
-
-use crate::cli::client::older::UPGRADE;
+use crate::cli::client::failure::{Failure, UPGRADE};
 use crate::cli::client::written::warn;
+use crate::cli::client::{Client, Trial};
 use crate::config::Diagnostic;
 
 /// Arguments of `dgate rollback`.
