@@ -329,7 +329,7 @@ async fn secrets_and_documents_that_leave_the_files_stay_with_a_warning() {
     }
     assert!(gateway.apply("owner=web", &consumers).await["warnings"].is_null());
     let pruned = gateway.apply("prune=true", &consumers).await;
-    assert_eq!(listed(&pruned, "warnings"), kept[..2]);
+    assert_eq!(listed(&pruned, "warnings"), [kept[1], kept[0]]);
 }
 
 #[tokio::test]
