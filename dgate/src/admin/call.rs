@@ -1,5 +1,6 @@
 //! A request as its handler gets it. Errors become problem documents.
 
+use super::endpoint::{Access, Rules};
 use super::messages::{DeleteQuery, NoQuery, WriteQuery};
 use super::problem::Refusal;
 use super::{Shared, query};
@@ -37,8 +38,11 @@ pub(super) struct Call<Q = NoQuery, B = ()> {
 }
 
 impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
-    pub(super) async fn read(shared: Shared, request: Request, has_body: bool) -> Answer<Self> {
+    pub(super) async fn read(shared: Shared, request: Request, rules: Rules) -> Answer<Self> {
         let (mut head, body) = request.into_parts();
+        if rules.access == Access::Write && !rules.has_conditions {
+            reject_conditions(&head.headers)?;
+        }
         // A read ignores the parameters of other endpoints, because released programs may send them.
         if let Some(own) = open_query::<Q>().filter(|_| !head.method.is_safe()) {
             query::reject_foreign(&head.uri, own)?;
@@ -49,7 +53,7 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
         // The extensions contain the limit of the body.
         let mut request = Request::new(body);
         *request.extensions_mut() = std::mem::take(&mut head.extensions);
-        let bytes = match has_body {
+        let bytes = match rules.has_body {
             true => Bytes::from_request(request, &()).await.map_err(unread)?,
             false => Bytes::new(),
         };
@@ -62,6 +66,18 @@ impl<Q: DeserializeOwned + 'static, B> Call<Q, B> {
             body: PhantomData,
         })
     }
+}
+
+/// Rejects the preconditions of a write that has no `ETag`, because it would ignore them. `If-Match: *` always holds.
+fn reject_conditions(headers: &HeaderMap) -> Answer<()> {
+    let has_tags = headers.get_all(header::IF_MATCH).iter().any(|v| v != "*");
+    if !has_tags && !headers.contains_key(header::IF_NONE_MATCH) {
+        return Ok(());
+    }
+    Err(Refusal::malformed(
+        "this endpoint has no ETag, so nothing was done: remove If-Match and If-None-Match. For a condition, apply takes \
+         `expected_revision` or `unchanged_since`, and rollback takes `unchanged_since`",
+    ))
 }
 
 /// The parameters of a query that ignores unknown names. `None` for a query that rejects them itself.

@@ -51,6 +51,8 @@ pub(super) struct Rules {
     pub(super) rule: Rule,
     /// Whether `dry_run=true` turns the write into a read. Other writes reject the flag.
     pub(super) has_dry_run: bool,
+    /// Whether the handler of a write applies `If-Match` and `If-None-Match`. Other writes reject these headers.
+    pub(super) has_conditions: bool,
     /// Whether a node that has no state yet rejects the request.
     pub(super) needs_state: bool,
     pub(super) has_body: bool,
@@ -62,6 +64,7 @@ impl Rules {
             access,
             rule,
             has_dry_run: false,
+            has_conditions: false,
             needs_state: true,
             has_body: false,
         }
@@ -153,6 +156,11 @@ impl Operation {
         self
     }
 
+    pub(super) fn with_conditions(mut self) -> Self {
+        self.rules.has_conditions = true;
+        self
+    }
+
     pub(super) fn without_state(mut self) -> Self {
         self.rules.needs_state = false;
         self
@@ -184,7 +192,7 @@ macro_rules! endpoints {
                 $(#[cfg(feature = $feature)])?
                 {
                     let handler: Handler = |shared, request, rules| Box::pin(async move {
-                        let call = Call::<$query $(, $body)?>::read(shared, request, rules.has_body).await?;
+                        let call = Call::<$query $(, $body)?>::read(shared, request, rules).await?;
                         let response = $($handler)::+(call).await?;
                         $(let response = json_response::<$response>(&response);)?
                         Answer::Ok(response)

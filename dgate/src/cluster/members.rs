@@ -330,8 +330,8 @@ impl Cluster {
             ..self.greet(id, address).await?.member
         };
         // It would drop the owners from its copy, and delete other resources than the rest after its upgrade.
-        let state = self.control.state();
-        if !member.commands.contains('w') && state.all().any(|(_, stored)| stored.owner.is_some()) {
+        let has_owners = || self.control.ledger().has_owners().unwrap_or(true);
+        if !member.commands.contains('w') && has_owners() {
             return refuse(format!(
                 "the release of node {id} does not know owners, which this cluster uses: upgrade that node first"
             ));

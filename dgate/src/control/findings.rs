@@ -1,9 +1,11 @@
-//! Finds out what owners and `unchanged_since` need beside the state. The results become part of the entry, so all nodes
+//! Finds out what owners, `unchanged_since` and upgrades need beside the state. The results become part of the entry, so all nodes
 //! of a cluster decide alike, however many revisions each one keeps.
 
 use super::{Control, Op, Options, Rejection};
+use crate::config::{Node, PluginUse};
 use crate::ledger::{Entry, Holder};
-use crate::resource::{Key, Kind, State};
+use crate::resource::{Key, Kind, Spec, State};
+use dgate_core::Registry;
 
 impl Control {
     /// Notes the digests of the `credentials` and `data` in the files of an owner. Passwords must not be hashed yet,
@@ -19,6 +21,14 @@ impl Control {
             Some((spec.key().to_string(), digest))
         });
         entry.options.findings.declared = digests.collect();
+    }
+
+    /// Notes whether a plugin has `null` where an earlier release rejects it. Only the schema of the plugin tells.
+    pub(super) fn find_nulls(&self, entry: &mut Entry) {
+        if self.ledger.log().is_some_and(|log| !log.all_know('w')) {
+            let mut plugins = entry.change.ops.iter().flat_map(plugins_of);
+            entry.options.findings.has_nulls = plugins.any(|one| has_nulls(one, &self.registry));
+        }
     }
 
     /// Notes the resources that an entry creates, if they have been missing since the revision in `unchanged_since`. The
@@ -102,5 +112,49 @@ impl Control {
             options.findings.holders.insert(key.to_string(), then);
         }
         is_other
+    }
+}
+
+/// The plugins of the resource that an operation writes.
+fn plugins_of(op: &Op) -> &[PluginUse] {
+    match op {
+        Op::Put(spec, _) | Op::Restore(spec) => match &**spec {
+            Spec::Namespace(namespace) => &namespace.plugins,
+            Spec::Service(service) => &service.plugins,
+            Spec::Route(route) => &route.plugins,
+            _ => &[],
+        },
+        Op::Write(_) | Op::Delete(_) => &[],
+    }
+}
+
+/// Whether the compiler removes a `null` from the configuration of a plugin.
+fn has_nulls(usage: &PluginUse, registry: &Registry) -> bool {
+    registry.get(&usage.name).is_some_and(|plugin| {
+        let mut node = Node::from_json(&usage.config);
+        let written = node.to_json();
+        crate::input::drop_nulls(&mut node, plugin.schema());
+        node.to_json() != written
+    })
+}
+
+#[cfg(all(test, feature = "plugins"))]
+mod tests {
+    use super::*;
+    use crate::ledger::ChangeSet;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_null_that_was_invalid_needs_the_new_release() {
+        let registry = crate::plugins::built_in();
+        for (config, kind) in [
+            (json!({"status": 200}), 'c'),
+            (json!({"body": null}), 'c'),
+            (json!({"status": null}), 'w'),
+        ] {
+            let mut options = Options::default();
+            options.findings.has_nulls = has_nulls(&PluginUse::new("mock", config), &registry);
+            assert_eq!(Entry::now(ChangeSet::default(), options).kind(), kind);
+        }
     }
 }

@@ -174,11 +174,16 @@ pub(crate) struct Findings {
     pub(crate) missing: BTreeSet<String>,
     /// The owners that restored resources get back.
     pub(crate) holders: BTreeMap<String, Holder>,
+    /// Whether the configuration of a plugin has `null` for a field that is left out. Earlier releases cannot compile that.
+    pub(crate) has_nulls: bool,
 }
 
 impl Findings {
     fn is_empty(&self) -> bool {
-        self.declared.is_empty() && self.missing.is_empty() && self.holders.is_empty()
+        self.declared.is_empty()
+            && self.missing.is_empty()
+            && self.holders.is_empty()
+            && !self.has_nulls
     }
 }
 
@@ -189,7 +194,7 @@ impl Options {
         self.owner.as_deref().filter(|_| has_resources)
     }
 
-    /// Whether a release without owners and roles would ignore one of the options.
+    /// Whether a release without owners and roles would ignore one of the options, or fail to compile the result.
     pub(super) fn needs_teams(&self) -> bool {
         self.owner.is_some()
             || self.unchanged_since.is_some()

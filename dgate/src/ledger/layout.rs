@@ -18,7 +18,7 @@ pub(super) const FILE: &str = "file/";
 /// Exists once the configuration file of this cluster node has declared something.
 pub(super) const HAD_FILE: &[u8] = b"had_file";
 /// The documents of each owner. Each node has its own index, which may also list documents that are gone.
-const OWNED: &str = "owned/";
+pub(super) const OWNED: &str = "owned/";
 /// The position in the log of a cluster.
 pub(super) const POSITION: &[u8] = b"position";
 /// The marks of deleted documents that this node has not removed yet. Other nodes have no copy.

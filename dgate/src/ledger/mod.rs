@@ -171,6 +171,23 @@ impl Ledger {
         self.is_in_memory
     }
 
+    /// Whether a pipeline owns a resource or a document. A deleted document may still count.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn has_owners(&self) -> Result<bool, LedgerError> {
+        let mut found = self.committed().all().any(|(_, s)| s.owner.is_some());
+        let prefix = layout::OWNED.as_bytes();
+        scan(
+            &*self.store,
+            prefix,
+            &layout::end_of(prefix),
+            &mut |_, _| {
+                found = true;
+                Ok(false)
+            },
+        )?;
+        Ok(found)
+    }
+
     /// Whether all revisions after this one are still stored.
     pub(crate) fn has_history_after(&self, revision: u64) -> bool {
         self.inner.lock().meta.oldest <= revision.saturating_add(1)

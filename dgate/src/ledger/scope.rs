@@ -39,6 +39,16 @@ impl Scope {
         }
     }
 
+    /// Checks a resource that belongs to the owner of a change. The error does not name it, because the change does not.
+    pub(crate) fn may_run(&self, owner: &str, key: &Key) -> Result<(), String> {
+        self.may_name(key).map_err(|_| {
+            format!(
+                "the owner `{owner}` has resources outside the namespaces that you may change (admin.auth): all teams \
+                 share the names of owners, so choose another one"
+            )
+        })
+    }
+
     /// Whether a change may write the resource of a namespace.
     pub(crate) fn writes_namespace(&self, name: &str) -> bool {
         self.may_change(&Key::namespace(name), None, None).is_ok()

@@ -538,3 +538,52 @@ fn json_after_a_plain_equals_sign_gets_a_hint() {
         fails(&place, &["put", "route", "a", field], 2, &[hint]);
     }
 }
+
+#[tokio::test]
+async fn no_write_ignores_a_precondition() {
+    let gateway = TestGateway::start(shop());
+    let send = async |method, path: &str, header: (&str, &str), body| {
+        let (admin, path) = (gateway.admin_addr(), format!("/api/v1/{path}"));
+        call(admin, method, &path, &[header], body).await.status
+    };
+    let (before, stale) = (everything(&gateway).await, ("If-Match", "\"9\""));
+    for (method, path, body) in writes() {
+        assert_eq!(send(method, path, stale, body).await, 412, "{path}");
+    }
+    let (add, key) = ("consumer/shop/ann/credential", json!({"generate": "key"}));
+    let only_new = ("If-None-Match", "*");
+    assert_eq!(send("POST", add, only_new, Some(key.clone())).await, 412);
+    for (method, path, body) in [
+        (
+            "POST",
+            "apply",
+            Some(json!({"namespaces": [{"name": "new"}]})),
+        ),
+        ("POST", "rollback", Some(json!({"undo": 1}))),
+        ("POST", "rollout/1/abort", None),
+        ("DELETE", "cache/shop", None),
+    ] {
+        for header in [stale, only_new] {
+            assert_eq!(
+                send(method, path, header, body.clone()).await,
+                400,
+                "{path}"
+            );
+        }
+    }
+    assert_eq!(everything(&gateway).await, before);
+
+    let current = etag(
+        &gateway
+            .admin("GET", "/api/v1/consumer/shop/ann", None)
+            .await,
+    );
+    assert_eq!(
+        send("POST", add, ("If-Match", &current), Some(key)).await,
+        201
+    );
+    assert_eq!(
+        send("POST", "apply", ("If-Match", "*"), Some(json!({}))).await,
+        200
+    );
+}

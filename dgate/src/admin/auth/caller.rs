@@ -104,10 +104,10 @@ impl Caller {
     pub(in crate::admin) fn require_grant(&self) -> Answer<()> {
         match self.active().next() {
             Some(_) => Ok(()),
-            None if self.grants.is_empty() => Err(forbidden(
+            None if self.grants.is_empty() => Err(Refusal::forbidden(
                 "the token is valid, but none of its claims matches admin.auth.grants".to_owned(),
             )),
-            None => Err(forbidden(format!(
+            None => Err(Refusal::forbidden(format!(
                 "`{}` has the role `viewer`, which only reads and makes dry runs: writes need `editor` (admin.auth)",
                 self.name
             ))),
@@ -125,7 +125,7 @@ impl Caller {
         }
         let own = self.active().flat_map(|grant| grant.namespaces.iter());
         let own: BTreeSet<_> = own.flatten().map(String::as_str).collect();
-        Err(forbidden(format!(
+        Err(Refusal::forbidden(format!(
             "{what} is outside the namespaces that `{}` may {} (admin.auth): {}",
             self.name,
             if self.is_dry { "read" } else { "change" },
@@ -142,7 +142,7 @@ impl Caller {
     pub(in crate::admin) fn require_all(&self, what: &str) -> Answer<()> {
         match self.active().any(|grant| grant.namespaces.is_none()) {
             true => Ok(()),
-            false => Err(forbidden(format!(
+            false => Err(Refusal::forbidden(format!(
                 "{what} concerns all namespaces, and `{}` is limited to some (admin.auth)",
                 self.name
             ))),
@@ -152,7 +152,7 @@ impl Caller {
     pub(in crate::admin) fn require_admin(&self, what: &str) -> Answer<()> {
         match self.role() == Some(AdminRole::Admin) {
             true => Ok(()),
-            false => Err(forbidden(format!(
+            false => Err(Refusal::forbidden(format!(
                 "{what} needs the role `admin`, which `{}` does not have (admin.auth)",
                 self.name
             ))),
@@ -199,8 +199,4 @@ impl Caller {
             *text = veil::without_others(text, |namespace| self.sees_namespace(namespace));
         }
     }
-}
-
-fn forbidden(detail: String) -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, "forbidden", detail)
 }

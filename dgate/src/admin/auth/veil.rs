@@ -11,18 +11,21 @@ pub(super) fn without_others(text: &str, sees: impl Fn(&str) -> bool) -> String 
     {
         let words = before.strip_suffix(' ').unwrap_or_default();
         let word = words.rsplit(' ').next().unwrap_or_default();
-        let namespace = match (Kind::parse(word), path.split_once('/')) {
+        // An import such as `./lib/util` is quoted like a key.
+        let kind = Kind::parse(word).filter(|_| !after.starts_with(" not found"));
+        let namespace = match (kind, path.split_once('/')) {
             (Some(Kind::Namespace), None) => Some(path),
             (Some(_), Some((namespace, _))) => Some(namespace),
             _ => None,
         };
-        match namespace.filter(|namespace| !namespace.is_empty() && !sees(namespace)) {
-            Some(_) if shown.is_empty() && words == word && after.starts_with(':') => {
-                return format!("the change conflicts with a {word} of another team: ask an admin");
+        let is_hidden = namespace.is_some_and(|name| !name.is_empty() && !sees(name));
+        match kind.filter(|_| is_hidden) {
+            Some(kind) if shown.is_empty() && words == word && after.starts_with(':') => {
+                return format!("the change conflicts with a {kind} of another team: ask an admin");
             }
-            Some(_) => {
+            Some(kind) => {
                 shown.push_str(&words[..words.len() - word.len()]);
-                shown.push_str(&format!("a {word} of another team"));
+                shown.push_str(&format!("a {kind} of another team"));
             }
             None => shown.push_str(&rest[..rest.len() - after.len()]),
         }

@@ -1,6 +1,7 @@
 //! Adds and removes single credentials of a consumer, so that callers do not need to know the others.
 
-use crate::admin::blocking::{commit, off_the_runtime};
+use super::resources::conditions;
+use crate::admin::blocking::{caught_up, commit, off_the_runtime};
 use crate::admin::call::{Answer, Call, dry_run_response, json_response};
 use crate::admin::messages::{
     CREDENTIAL_TYPES, CredentialQuery, Page, StoredCredential, WriteQuery,
@@ -124,6 +125,7 @@ fn one_of(consumer: &Consumer, id: &str, kind: Option<&str>) -> Result<Credentia
 }
 
 /// Changes a consumer. If another writer changes it at the same time, `edit` is applied again, so no change is lost.
+/// The preconditions of the request are about the consumer.
 async fn change<Q>(
     call: &Call<Q>,
     dry_run: bool,
@@ -131,6 +133,10 @@ async fn change<Q>(
     edit: impl Fn(&mut Consumer, &State) -> Result<Options, Refusal>,
 ) -> Result<Applied, Refusal> {
     let (key, message) = (consumer_key(call), call.message(message)?);
+    let asked = conditions(&call.shared, &key, &call.head.headers)?;
+    // A node that is behind would edit an older version than the one in `If-Match`.
+    caught_up(&call.shared, asked.if_match.is_some()).await?;
+    let repeats = asked.if_match.is_none() && !asked.if_none_match;
     let mut tries = 1;
     loop {
         let state = call.control().committed();
@@ -140,7 +146,8 @@ async fn change<Q>(
         let mut consumer = consumer.clone();
         let options = Options {
             dry_run,
-            if_match: Some(stored.revision),
+            if_match: asked.if_match.or(Some(stored.revision)),
+            if_none_match: asked.if_none_match,
             ..edit(&mut consumer, &state)?
         };
         let change = ChangeSet {
@@ -148,7 +155,7 @@ async fn change<Q>(
             ..ChangeSet::put(Spec::Consumer(consumer))
         };
         match commit(&call.shared, change, options).await {
-            Err(refusal) if refusal.is_precondition() && tries < TRIES => tries += 1,
+            Err(refusal) if repeats && refusal.is_precondition() && tries < TRIES => tries += 1,
             done => return done.map_err(|refusal| refusal.with_pointers(within_entry)),
         }
     }

@@ -61,18 +61,18 @@ endpoints! {
     /// Create or replace a resource
     PUT_RESOURCE = PUT "/api/v1/{kind}/{key}", Write(InPath), resources::put(WriteQuery)
         { .takes(JsonOrYaml(Resource)).gives(200, Json(Resource)).gives(201, Json(Resource))
-            .with_dry_run() };
+            .with_dry_run().with_conditions() };
     /// Change a resource (RFC 7396)
     PATCH_RESOURCE = PATCH "/api/v1/{kind}/{key}", Write(InPath), resources::patch(WriteQuery)
-        { .takes(MergePatch).gives(200, Json(Resource)).with_dry_run() };
+        { .takes(MergePatch).gives(200, Json(Resource)).with_dry_run().with_conditions() };
     /// Delete a resource
     DELETE_RESOURCE = DELETE "/api/v1/{kind}/{key}", Write(InPath), resources::delete(DeleteQuery) { .gives(204, Empty)
-            .gives(200, APPLIED).with_dry_run() };
+            .gives(200, APPLIED).with_dry_run().with_conditions() };
     /// Add to a counter in one atomic step
     INCREMENT_DOCUMENT = POST "/api/v1/document/{namespace}/{collection}/{id}/increment", Write(InPath),
         increment::increment(WriteQuery)
         { .takes(JsonOrYaml(Named("Increment"))).gives(200, Json(Named("Incremented"))).also_under(DOCUMENTS)
-            .with_dry_run() };
+            .with_dry_run().with_conditions() };
     /// Run the function `scheduled` of a module, and wait for its end
     RUN_MODULE if "js" = POST "/api/v1/module/{namespace}/{name}/run", Write(InPath), run::run(NoQuery)
         { .gives(204, Empty).fails_with(&[400, 403, 404, 409, 500, 503]).also_under(&["modules", "mod"]) };
@@ -93,11 +93,11 @@ endpoints! {
     /// Add a credential to a consumer, and keep the others
     ADD_CREDENTIAL = POST "/api/v1/consumer/{namespace}/{name}/credential", Write(InPath), credentials::add(WriteQuery) {
         .takes(JsonOrYaml(Named("NewCredential"))).gives(201, Json(typed::<StoredCredential>())).also_under(CONSUMERS)
-            .gives(200, APPLIED).with_dry_run() };
+            .gives(200, APPLIED).with_dry_run().with_conditions() };
     /// Remove a credential from a consumer, and keep the others
     REMOVE_CREDENTIAL = DELETE "/api/v1/consumer/{namespace}/{name}/credential/{id}", Write(InPath),
         credentials::remove(CredentialQuery) { .gives(204, Empty).also_under(CONSUMERS)
-            .gives(200, APPLIED).with_dry_run() };
+            .gives(200, APPLIED).with_dry_run().with_conditions() };
 
     /// Apply a bundle as one change
     APPLY = POST "/api/v1/apply", Write(Filtered), apply::apply(ApplyQuery)
@@ -183,7 +183,7 @@ endpoints! {
     /// List plugins with their schemas
     LIST_PLUGINS = GET "/api/v1/plugin", Read(Anyone), catalog::plugins(NoQuery) -> Plugins { .without_state() };
     PLUGIN_ENDPOINTS = GET "/api/v1/plugin/{name}/{*path}", Read(Unlimited), plugins::call(AnyQuery)
-        { .with_any_method().without_state() };
+        { .with_any_method().with_conditions().without_state() };
     /// Read the state of this node, with its problems
     STATUS = GET "/api/v1/status", Read(Filtered), status::get(NoQuery) -> GatewayStatus { .without_state() };
     /// Read counters and latencies since the start

@@ -1,7 +1,7 @@
 //! Reads and writes single resources and documents.
 
 use crate::admin::Shared;
-use crate::admin::blocking::commit;
+use crate::admin::blocking::{caught_up, commit};
 use crate::admin::call::{Answer, Call, dry_run_response};
 use crate::admin::etag::{IfMatch, Tags};
 use crate::admin::messages::{DeleteQuery, WriteQuery};
@@ -235,6 +235,8 @@ pub(super) async fn patch(call: Call<WriteQuery>) -> Answer {
             "a merge patch (RFC 7396) must be an object",
         ));
     }
+    // A node that is behind would patch an older version than the one in `If-Match`.
+    caught_up(shared, options.if_match.is_some()).await?;
     let mut tries = 1;
     loop {
         // Uses the committed state, because the published one is older until the disk has finished.

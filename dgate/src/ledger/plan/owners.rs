@@ -82,11 +82,22 @@ impl Plan<'_> {
         self.next.hand_over(key, holder, self.now)
     }
 
+    /// Checks that the author may change all resources of the owner. This also applies to a part that deletes nothing:
+    /// what it claimed would block the runs of the team that has the name.
+    fn check_reach(&self) -> Result<(), Rejection> {
+        let (Some(name), Some(scope)) = (self.options.owner.as_deref(), &self.options.scope) else {
+            return Ok(());
+        };
+        let mut own = self.current.all().filter(|(_, s)| s.owner() == Some(name));
+        own.try_for_each(|(key, _)| scope.may_run(name, key).map_err(Rejection::Forbidden))
+    }
+
     /// Deletes the resources of the changeset's owner that its files no longer declare. Those that stay belong to nobody.
     pub(super) fn follow_owner(&mut self) -> Result<(), Rejection> {
         if !self.owned.is_empty() {
             return Err(Rejection::owned(&self.owned));
         }
+        self.check_reach()?;
         let Some(name) = self.options.pruning_owner() else {
             return Ok(());
         };
@@ -98,10 +109,6 @@ impl Plan<'_> {
                 key.kind == Kind::Namespace && !self.writes_namespace(&key.name)
             })
             .collect();
-        if let Some(scope) = &self.options.scope {
-            let mut named = dropped.iter().map(|key| scope.may_name(key));
-            named.try_for_each(|allowed| allowed.map_err(Rejection::Forbidden))?;
-        }
         if declared.is_empty() && !dropped.is_empty() && !self.options.take {
             return Err(Rejection::Owned(format!(
                 "the files have none of the resources that `{name}` owns ({}): check the folder and the name of the \

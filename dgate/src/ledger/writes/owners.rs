@@ -86,7 +86,7 @@ impl Writes<'_> {
                 continue;
             };
             if let Some(scope) = &options.scope {
-                scope.may_name(&key).map_err(Rejection::Forbidden)?;
+                scope.may_run(name, &key).map_err(Rejection::Forbidden)?;
             }
             if bytes > PAGE_BYTES {
                 break;
@@ -125,5 +125,31 @@ impl Writes<'_> {
             Ok(())
         })?;
         Ok(undeclared)
+    }
+}
+
+#[cfg(all(test, feature = "cluster"))]
+mod tests {
+    use crate::config::Node;
+    use crate::ledger::{ChangeSet, Ledger, Options};
+    use crate::resource::read_bundle;
+    use serde_json::json;
+
+    #[test]
+    fn a_document_alone_counts_as_a_use_of_owners() {
+        let ledger = Ledger::in_memory().unwrap();
+        let resources = json!({"namespaces": [{"name": "n"}], "collections": [{"namespace": "n", "name": "c"}]});
+        let documents =
+            json!({"documents": [{"namespace": "n", "collection": "c", "id": "a", "data": 1}]});
+        for (files, owner) in [(resources, None), (documents, Some("web"))] {
+            let change = ChangeSet::bundle(read_bundle(&Node::from_json(&files)).unwrap());
+            let options = Options {
+                owner: owner.map(str::to_owned),
+                ..Options::default()
+            };
+            let (index, now) = (ledger.last_applied() + 1, time::OffsetDateTime::now_utc());
+            ledger.apply(index, now, change, &options).unwrap();
+            assert_eq!(ledger.has_owners().unwrap(), owner.is_some());
+        }
     }
 }

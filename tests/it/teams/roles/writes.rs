@@ -219,3 +219,34 @@ async fn a_reader_runs_no_code_with_secrets() {
         assert!(!reply.text().contains("hush"), "{}", reply.text());
     }
 }
+
+#[tokio::test]
+async fn errors_hide_only_the_names_of_others() {
+    let teams = Teams::start();
+    let domain = json!({"patterns": ["api.shop.test"]});
+    (teams.allowed("ops", "PUT domain/blog/hidden", domain.clone())).await;
+    let conflict = teams.ask("shop", "PUT domain/shop/api", domain).await;
+    let text = conflict.text();
+    assert!(text.contains("a domain of another team"), "{text}");
+    assert!(!text.contains("hidden"), "{text}");
+    let source = json!({"source": "import './lib/util';"});
+    let missing = teams.ask("shop", "PUT module/shop/new", source).await;
+    assert!(missing.text().contains("`lib/util`"), "{}", missing.text());
+}
+
+#[tokio::test]
+async fn a_team_cannot_block_the_owner_of_another() {
+    let teams = Teams::start();
+    let service = |team| json!({"services": [{"namespace": team, "name": "new", "urls": []}]});
+    let document = json!({"namespace": "blog", "collection": "app", "id": "new", "data": 1});
+    let run = "POST apply?owner=web";
+    teams.allowed("shop", run, service("shop")).await;
+    for part in ["", "&take=true", "&part=resources", "&part=documents"] {
+        for files in [service("blog"), json!({"documents": [document]})] {
+            let detail = teams.refused("blog", &format!("{run}{part}"), files).await;
+            assert!(detail.contains("owner `web`"), "{detail}");
+            assert!(!detail.contains("shop"), "{detail}");
+        }
+    }
+    teams.allowed("shop", run, service("shop")).await;
+}
