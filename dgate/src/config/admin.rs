@@ -297,11 +297,12 @@ impl AdminConfig {
         for (pointer, detail) in self.auth.faults_of_rights() {
             wrong(pointer, detail);
         }
-        // A field whose items are commented out must not make an admin.
+        // A field whose items are commented out must not make an admin, or let everybody in.
         let (list, entries) = self.auth.rights();
         let limits = (0..entries.len())
             .flat_map(|at| ["role", "namespaces"].map(|field| format!("{list}/{at}/{field}")));
-        for pointer in limits.chain([join(auth, "grants")]) {
+        let others = ["/admin/allow", auth, "/admin/auth/grants"].map(str::to_owned);
+        for pointer in limits.chain(others) {
             if (node.at(&pointer)).is_some_and(|field| matches!(field.value, Value::Null)) {
                 let detail = "this field is empty: give it a value, or remove it for its default";
                 wrong(pointer, detail);

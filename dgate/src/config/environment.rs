@@ -123,6 +123,8 @@ impl Environment {
                 found.warnings.extend(met.unknown.map(here));
                 if !met.values.is_empty() {
                     found.uses.push(Use {
+                        #[cfg(feature = "cli")]
+                        expanded: (*text != written).then(|| text.clone()),
                         pointer: pointer.to_owned(),
                         written,
                         values: met.values,
@@ -177,6 +179,9 @@ pub(super) struct Use {
     pub(super) pointer: String,
     /// The text in the file.
     pub(super) written: String,
+    /// The text with the values, unless one is missing.
+    #[cfg(feature = "cli")]
+    pub(super) expanded: Option<String>,
     /// The names and values of its variables.
     pub(super) values: Vec<(String, String)>,
     /// A variable without a default that is not set or empty.

@@ -14,7 +14,7 @@ pub(super) struct Expansion {
     pub(super) values: Vec<(String, String)>,
     /// The first variable that should have a value, and is not set or empty.
     pub(super) missing: Option<String>,
-    /// The warning about the first `${` that starts no known form, and stays in the text.
+    /// The warning about the first `${` that starts no known form and stays in the text, or that ends too early.
     pub(super) unknown: Option<String>,
 }
 
@@ -52,6 +52,13 @@ impl<'a> Expression<'a> {
             has_colon,
         };
         Some((expression, after))
+    }
+
+    /// Whether its `}` was probably meant for a `{` inside, as in `${NAME:-{"a":1}}`.
+    fn ends_early(&self, after: &str) -> bool {
+        let is_open =
+            |(_, word): (char, &str)| word.matches('{').count() > word.matches('}').count();
+        self.operator.is_some_and(is_open) && after.contains('}')
     }
 }
 
@@ -96,6 +103,10 @@ impl Expansion {
                 expanded.push_str("${");
                 rest = after;
             } else if let Some((expression, after)) = Expression::parse(rest) {
+                if expression.ends_early(after) {
+                    self.unknown
+                        .get_or_insert_with(|| early_end(expression.name));
+                }
                 expanded += &self.evaluate(&expression, lookup)?;
                 rest = after;
             } else {
@@ -149,5 +160,13 @@ fn unknown_form(inner: &str) -> String {
     format!(
         "`${{{name:.64}{signs}…` is not a variable and stays as text: write `${{NAME}}`, `${{NAME:-default}}`, \
          `${{NAME:?error}}` or `${{NAME:+text}}`, or `$${{` for the text `${{`"
+    )
+}
+
+/// The warning about braces in the text after an operator.
+fn early_end(name: &str) -> String {
+    format!(
+        "`${{{name:.64}…` ends at its first `}}`, and the rest is added to the value of the variable: put a text with \
+         braces into a variable"
     )
 }

@@ -105,6 +105,10 @@ impl Field {
         }
         let read = match node.as_str() {
             Some("") | None => Err(format!("`{file}` must be the path of a file")),
+            // The error about the path would show a private key.
+            Some(text) if text.contains("-----BEGIN") || text.contains('\n') => Err(format!(
+                "`{file}` must be the path of a file: write `{name}` for the text itself"
+            )),
             Some(path) => {
                 let dir = dir(node.span);
                 // Keeps the path short if the directory is the working directory.

@@ -59,7 +59,7 @@ impl Describer {
         let has_etag = operation.path.ends_with("{key}") || is_increment;
         let mut parameters = path_parameters(&path);
         parameters.extend(query_parameters(operation, kind));
-        if has_etag || path.ends_with("{change}") {
+        if has_etag || operation.rules.has_conditions && operation.method != Method::GET {
             parameters.extend(preconditions(&operation.method));
         }
         if operation.name == "LIST_REVISIONS" {

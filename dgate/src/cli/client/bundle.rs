@@ -169,7 +169,7 @@ impl Sources {
             Purpose::Diff { hide_variables } => (Unset::Omit, hide_variables),
         };
         let gateway = Gateway::new(connection, what);
-        let mut joined = gateway.finish(reader, unset)?;
+        let mut joined = gateway.finish(reader.hiding(hides), unset)?;
         joined.stand_in_for_omitted(|key| gateway.stored(key))?;
         #[cfg(feature = "js")]
         super::sources::Stored::new(connection, what)
@@ -285,17 +285,19 @@ impl Merged {
         hide_variables: bool,
     ) -> Result<Self, Failure> {
         let environment = Environment::of_process();
-        let mut reader = Reader::new(&environment);
+        let mut reader = Reader::new(&environment).hiding(hide_variables);
+        let mut mask = Mask::default();
         let mut read = || {
             let bytes = bytes_of(path)?;
             refuse_module(path)?;
             let tree = config::tree_of(&source(path), &bytes)?;
+            mask.learn_from(hide_variables.then(|| tree.clone()), &environment);
             if config::check(path, tree, &environment)?.resources.is_some() {
                 reader.file(&source(path), &bytes);
             }
             Ok(())
         };
-        read().map_err(|error| unread(what, &[error]))?;
+        read().map_err(|error| unread(what, &[mask.error(error)]))?;
         let joined = Gateway::new(connection, what).finish(reader, Unset::Refuse)?;
         Ok(Self::of(joined, hide_variables))
     }

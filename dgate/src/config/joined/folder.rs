@@ -14,7 +14,7 @@ const MAX_ENTRIES: usize = 200_000;
 /// `except`, and those that it or another one has by a second name.
 ///
 /// # Errors
-/// A folder cannot be read, or has no YAML file.
+/// A folder cannot be read, has a broken link, or has no YAML file.
 pub(crate) fn with_folders(
     paths: &[PathBuf],
     except: &[PathBuf],
@@ -51,12 +51,16 @@ fn files_in(root: &Path) -> Result<Vec<(PathBuf, PathBuf)>, ConfigError> {
     let real_root = root.canonicalize().map_err(failed(root))?;
     while let Some(path) = left.pop_front() {
         let is_yaml = Format::from_path(&path) == Some(Format::Yaml);
-        let real = match path.canonicalize() {
-            Ok(real) => real,
-            // Only a broken link to a YAML file may hide resources.
-            Err(error) if !is_yaml && error.kind() != io::ErrorKind::PermissionDenied => continue,
-            Err(error) => return Err(failed(&path)(error)),
-        };
+        // A broken link may stand for a folder, whose resources `--owner` would delete.
+        let real = path
+            .canonicalize()
+            .map_err(|error| match path.is_symlink() {
+                true => io::Error::other(format!(
+                    "a broken link: restore its target, or remove it: {error}"
+                )),
+                false => error,
+            });
+        let real = real.map_err(failed(&path))?;
         if !real.is_dir() {
             if is_yaml && !real.is_file() {
                 return Err(failed(&path)(io::Error::other(

@@ -3,12 +3,14 @@
 //! A value is found by its field, not by its text: the old value of a variable is unknown, and a short one occurs
 //! everywhere.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value as Json;
 
+use super::super::environment::{Environment, Substituted, Use};
+use super::super::load::ConfigError;
 use super::{Joined, key_of, kind_of, split_item};
-use crate::input::{join, steps};
+use crate::input::{Node, join, steps};
 use crate::resource::Kind;
 
 /// Minimum length of a value that is also hidden inside other texts.
@@ -21,13 +23,15 @@ pub(crate) struct Mask {
     fields: HashMap<(Kind, String), Vec<(String, String)>>,
     /// Values with their `${NAME}`, the longest first.
     values: Vec<(String, String)>,
+    /// Whole fields that contain a value, with their texts in the file.
+    texts: HashMap<String, String>,
 }
 
 impl Mask {
     pub(crate) fn of(joined: &Joined) -> Self {
-        let (mut mask, mut values) = (Self::default(), BTreeMap::new());
+        let mut mask = Self::default();
+        mask.learn(&joined.uses);
         for one in &joined.uses {
-            values.extend(one.values.iter().map(|(name, value)| (value, name)));
             let (item, field) = split_item(&one.pointer);
             let (tree, pointer) = joined.tree_of(item);
             let kind = item.split('/').nth(1).and_then(kind_of);
@@ -36,13 +40,41 @@ impl Mask {
                 fields.push((field.to_owned(), one.written.clone()));
             }
         }
-        let values = values.into_iter().filter(|(value, _)| !value.is_empty());
-        mask.values = values
-            .map(|(value, name)| (value.clone(), format!("${{{name}}}")))
-            .collect();
-        mask.values
-            .sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
         mask
+    }
+
+    /// Adds the values of the variables in trees that are not part of the bundle.
+    pub(crate) fn learn_from(&mut self, trees: impl IntoIterator<Item = Node>, env: &Environment) {
+        let mut found = Substituted::default();
+        for mut tree in trees {
+            env.substitute_at(&mut tree, "", &mut found);
+        }
+        self.learn(&found.uses);
+    }
+
+    fn learn(&mut self, uses: &[Use]) {
+        let mut values = HashMap::new();
+        for one in uses {
+            for (name, value) in one.values.iter().filter(|(_, value)| !value.is_empty()) {
+                values.insert(value, name);
+                if let Some(text) = one.expanded.as_ref().filter(|text| !text.is_empty()) {
+                    self.texts.insert(text.clone(), one.written.clone());
+                }
+            }
+        }
+        let named = |(value, name): (&String, _)| (value.clone(), format!("${{{name}}}"));
+        self.values.extend(values.into_iter().map(named));
+        (self.values).sort_by(|a, b| b.0.len().cmp(&a.0.len()).then_with(|| a.cmp(b)));
+    }
+
+    /// Hides values in the errors of files.
+    pub(crate) fn error(&self, mut error: ConfigError) -> ConfigError {
+        if let ConfigError::Invalid { problems, .. } = &mut error {
+            for problem in problems {
+                problem.diagnostic.detail = self.text(&problem.diagnostic.detail);
+            }
+        }
+        error
     }
 
     /// Hides values in a message. A quotation there may be shortened, have escapes, or be only a part of a value.
@@ -61,8 +93,18 @@ impl Mask {
             found.map(|(_, name)| name.as_str())
         };
         let parts = hidden.split('`').enumerate();
-        let parts = parts.map(|(at, part)| quotation(part).filter(|_| at % 2 == 1).unwrap_or(part));
+        let parts = parts.map(|(at, part)| {
+            let name = quotation(part).filter(|_| at % 2 == 1);
+            name.map_or_else(|| self.as_written(part), str::to_owned)
+        });
         parts.collect::<Vec<_>>().join("`")
+    }
+
+    /// The text in the file for a whole field, or for the names in a key. This also hides a short value inside them.
+    fn as_written<'a>(&'a self, text: &'a str) -> String {
+        let step = |step: &'a str| self.texts.get(step).map_or(step, String::as_str);
+        let key = || text.split('/').map(step).collect::<Vec<_>>().join("/");
+        self.texts.get(text).cloned().unwrap_or_else(key)
     }
 
     fn searched(&self, text: &str) -> String {

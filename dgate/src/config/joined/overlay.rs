@@ -57,6 +57,11 @@ impl Patches {
         }
     }
 
+    /// The patches without a resource.
+    pub(super) fn into_unused(self) -> impl Iterator<Item = Node> {
+        self.0.into_values().flatten()
+    }
+
     /// The errors for patches without a resource. `declared` returns the keys of one kind.
     pub(super) fn unused(&self, declared: impl Fn(Kind) -> Vec<Key>) -> Vec<Diagnostic> {
         let mut errors = Vec::new();

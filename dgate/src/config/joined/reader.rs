@@ -11,7 +11,7 @@ use super::super::{files, numbers};
 use super::overlay::Patches;
 use super::packed::Packed;
 use super::places::shift;
-use super::{Joined, items, key_of, kind_of};
+use super::{Joined, Mask, items, key_of, kind_of};
 use crate::input::{Diagnostic, Key, Node, Span, Value, is_extension, parse_all};
 use crate::resource::{self, Kind, read_bundle};
 
@@ -38,6 +38,7 @@ pub(crate) struct Reader<'e> {
     wrong: Vec<Diagnostic>,
     /// The files that could not be read or parsed.
     failed: Vec<ConfigError>,
+    hides_variables: bool,
 }
 
 impl<'e> Reader<'e> {
@@ -52,7 +53,14 @@ impl<'e> Reader<'e> {
             variables: Substituted::default(),
             wrong: Vec::new(),
             failed: Vec::new(),
+            hides_variables: false,
         }
+    }
+
+    /// Sets whether errors leave out the values of variables.
+    pub(crate) fn hiding(mut self, hides_variables: bool) -> Self {
+        self.hides_variables = hides_variables;
+        self
     }
 
     /// Adds the error of a file that cannot be read.
@@ -237,7 +245,13 @@ impl<'e> Reader<'e> {
         errors.extend(self.wrong);
         if !errors.is_empty() {
             let problems = errors.iter().map(|error| joined.problem(error));
-            self.failed.push(ConfigError::of(None, problems.collect()));
+            let mut error = ConfigError::of(None, problems.collect());
+            if self.hides_variables {
+                let mut mask = Mask::of(&joined);
+                mask.learn_from(self.patches.into_unused(), self.env);
+                error = mask.error(error);
+            }
+            self.failed.push(error);
         }
         match self.failed.is_empty() {
             true => Ok(joined),
@@ -280,22 +294,31 @@ fn entries_of(tree: Node) -> Result<Vec<(Key, Node)>, &'static str> {
     }
 }
 
-/// Whether a file is valid syntax, and one of its YAML documents passes a test.
-fn has(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
-    let trees = parse_with(path, bytes, |text, format| {
-        parse_all(text, format, &mut drop)
-    });
-    trees.is_ok_and(|trees| trees.iter().any(test))
+/// The YAML documents of a file, without the items of `documents`. `None` for a syntax error.
+fn outlines(path: &Path, bytes: &[u8]) -> Option<Vec<Node>> {
+    let parse = |text: &str, format| parse_all(text, format, &mut drop);
+    parse_with(path, bytes, parse).ok()
 }
 
-/// Whether a file has a bundle, and is no configuration file.
+/// Whether a file is valid syntax, and one of its YAML documents passes a test.
+fn has(path: &Path, bytes: &[u8], test: fn(&Node) -> bool) -> bool {
+    outlines(path, bytes).is_some_and(|trees| trees.iter().any(test))
+}
+
+fn is_settings(tree: &Node) -> bool {
+    tree.get("version").is_some()
+}
+
+/// Whether a file has a bundle, and is no configuration file. A syntax error counts too, because only a [`Reader`]
+/// finds one in a later YAML document.
 pub(crate) fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
-    has(path, bytes, looks_like_bundle)
+    outlines(path, bytes)
+        .is_none_or(|trees| trees.iter().any(looks_like_bundle) && !trees.iter().any(is_settings))
 }
 
 /// Whether a file is a configuration file.
 pub(crate) fn has_settings(path: &Path, bytes: &[u8]) -> bool {
-    has(path, bytes, |tree| tree.get("version").is_some())
+    has(path, bytes, is_settings)
 }
 
 /// Whether a configuration file declares resources.

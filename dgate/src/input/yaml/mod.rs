@@ -194,7 +194,9 @@ impl TreeBuilder<'_> {
     ) -> Result<(), Diagnostic> {
         let plain = style == ScalarStyle::Plain;
         if self.key_due() {
-            let merge = plain && tag.is_none() && text == "<<";
+            // yq and kustomize write `!!merge <<`.
+            let is_merge = |tag: &Tag| tag.is_yaml_core_schema() && tag.suffix == "merge";
+            let merge = tag.map_or(plain, is_merge) && text == "<<";
             if anchor != 0 {
                 let node = Node {
                     span,

@@ -64,18 +64,25 @@ fn links_bring_each_file_once_and_a_broken_one_is_an_error() {
     link("a.yaml", "z/shop.yaml");
     link("again", ".");
     link("up", "..");
-    link("loop", "loop");
-    link("result", "/nowhere");
     does(&place, &["check", "repo"]);
     link("shared", "../shared");
     let said = ends(place.run(&["check", "repo"]), 78).stderr;
     assert!(said.starts_with("repo/shared/a.yaml:2:"), "{said}");
-    link("gone.yaml", "nowhere");
-    assert!(
-        ends(place.run(&["check", "repo"]), 78)
-            .stderr
-            .starts_with("repo/gone.yaml: ")
-    );
+    for (name, target) in [
+        ("gone.yaml", "nowhere"),
+        ("team", "../team"),
+        ("loop", "loop"),
+    ] {
+        link(name, target);
+        let says = format!("repo/{name}: a broken link");
+        fails(
+            &place,
+            &["apply", "--owner", "o", "-f", "repo"],
+            1,
+            &[&says],
+        );
+        std::fs::remove_file(place.path().join("repo").join(name)).unwrap();
+    }
 }
 
 #[test]
@@ -263,4 +270,28 @@ fn null_counts_as_left_out_except_in_data() {
         &["a.json"],
         &["expected a list", "unknown field `nmae`"],
     );
+}
+
+#[test]
+fn check_finds_the_errors_of_a_later_yaml_document() {
+    for (text, says) in [
+        ("services: []\n---\nroutes:\n  - a: b: c\n", "a.yaml:4:"),
+        (
+            "version: 1\n---\nservices: []\n",
+            "more than one YAML document",
+        ),
+    ] {
+        let said = ends(
+            Place::new().file("a.yaml", text).run(&["check", "a.yaml"]),
+            78,
+        )
+        .stderr;
+        assert!(said.contains(says), "{said}");
+    }
+}
+
+#[test]
+fn a_merge_key_can_have_the_tag_that_yq_writes() {
+    let text = "x-a: &a {name: n}\nnamespaces:\n- !!merge <<: *a\n";
+    does(&Place::new().file("a.yaml", text), &["check", "a.yaml"]);
 }

@@ -146,3 +146,71 @@ fn check_and_diff_leave_out_sensitive_fields_without_their_variables() {
     );
     all_reject(&fork, &["a.yaml"], &["`TAG` is not set"]);
 }
+
+#[test]
+fn a_diff_hides_values_in_errors_that_it_finds_itself() {
+    let gateway = gateway();
+    let place = client(&gateway)
+        .variable("TOKEN", "s3cr3t-token")
+        .variable("PIN", "k9z")
+        .file("empty.yaml", "{}");
+    let file = &["-f", "a.yaml"][..];
+    for (text, args) in [
+        (
+            "services: [{name: s, urls: ['http://127.0.0.1:9'], protocol: '${TOKEN}'}]\nroutes: {}",
+            file,
+        ),
+        ("modules: [{name: m, source_file: '${TOKEN}'}]", file),
+        (
+            "routes: [{name: 'r${PIN}', paths: [/], service: 'x${PIN}'}]",
+            file,
+        ),
+        (
+            "services: [{name: '${TOKEN}'}]",
+            &["-f", "empty.yaml", "--overlay", "a.yaml"][..],
+        ),
+        (
+            "version: 1\nlog: {level: '${TOKEN}'}",
+            &["-c", "a.yaml"][..],
+        ),
+    ] {
+        place.write("a.yaml", text);
+        let done = ends(
+            place.run(&[&["diff", "--hide-variables", "-o", "json"], args].concat()),
+            78,
+        );
+        let said = done.stdout + &done.stderr;
+        assert!(
+            said.contains("${") && !said.contains("s3cr3t") && !said.contains("k9z"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn a_private_key_in_the_place_of_its_path_is_not_printed() {
+    let place = Place::new()
+        .variable(
+            "KEY",
+            "-----BEGIN PRIVATE KEY-----\ns3cr3t\n-----END PRIVATE KEY-----",
+        )
+        .file(
+            "a.yaml",
+            "domains: [{name: d, patterns: [a.test], key_file: '${KEY}'}]",
+        );
+    let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
+    assert!(
+        said.contains("write `key`") && !said.contains("s3cr3t"),
+        "{said}"
+    );
+}
+
+#[test]
+fn an_empty_field_does_not_open_the_admin_api() {
+    for field in ["allow", "auth"] {
+        let text = format!("version: 1\nadmin:\n  {field}:\n    # commented out\n");
+        let place = Place::new().file("a.yaml", &text);
+        let said = ends(place.run(&["check", "a.yaml"]), 78).stderr;
+        assert!(said.contains("this field is empty"), "{said}");
+    }
+}

@@ -210,3 +210,22 @@ fn plugins_of_a_program_get_numbers_too() {
     does(&place, &["apply", "-f", "a.json"]);
     assert_eq!(share(), 0.25);
 }
+
+#[test]
+fn braces_in_a_default_get_a_warning() {
+    // The result is that of earlier releases.
+    assert_eq!(expand("${A:-{x}} ${NO:-{x}}").as_deref(), Ok("a} {x}"));
+    for (tag, count) in [("${A:-{x}}", 1), ("{${A:-${B:-x}}}", 0)] {
+        let text = format!("namespaces: [{{name: n, tags: ['{tag}']}}]");
+        let said = ends(
+            Place::new().file("a.yaml", &text).run(&["check", "a.yaml"]),
+            0,
+        )
+        .stderr;
+        assert_eq!(
+            said.matches("ends at its first `}`").count(),
+            count,
+            "{said}"
+        );
+    }
+}
