@@ -2,8 +2,9 @@
 //! [`Endpoint`] for the command line, and an [`Operation`] for the router and the OpenAPI document.
 
 use super::Shared;
-use super::call::Answer;
+use super::problem::Refusal;
 use axum::extract::Request;
+use axum::response::Response;
 use futures_util::future::BoxFuture;
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -71,7 +72,8 @@ impl Rules {
     }
 }
 
-pub(super) type Handler = fn(Shared, Request, Rules) -> BoxFuture<'static, Answer>;
+pub(super) type Handler =
+    fn(Shared, Request, Rules) -> BoxFuture<'static, Result<Response, Refusal>>;
 
 /// Generates the schema of a Rust type.
 pub(super) type Describe = fn(&mut SchemaGenerator) -> Schema;

@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
 
-mod examples;
+pub(crate) mod examples;
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,7 +1,5 @@
 //! Owners, `updated_by`, `unchanged_since` and the details of dry runs, over the Admin API of the real binary.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use dgate_tests::client::{DEADLINE, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::Process;

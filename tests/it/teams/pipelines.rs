@@ -1,8 +1,6 @@
 //! Tests of the command line in pipelines: `--owner`, `--expect`, `--wait`, failures as JSON, older gateways, and the
 //! repository in the manual.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 use crate::cli::{client, does, ends, fails, json_of};
 use dgate::config::{Format, parse};
 use dgate_tests::client::ask;

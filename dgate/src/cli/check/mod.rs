@@ -194,11 +194,7 @@ fn check_config(
         .map(|one| warning(&one.pointer, &one.detail))
         .collect();
     let cautions = loaded.config.cautions();
-    found.extend(
-        cautions
-            .iter()
-            .map(|one| warning(&one.pointer, &one.detail)),
-    );
+    found.extend(cautions.iter().map(|one| warning(one.pointer, one.detail)));
     found.extend(public::of_config(
         &loaded.config,
         &places,

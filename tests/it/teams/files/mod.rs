@@ -1,7 +1,5 @@
 //! Folders, overlays and variables in the files of `apply`, `diff` and `check`.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 mod folders;
 mod overlays;
 mod secrets;

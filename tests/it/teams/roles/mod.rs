@@ -1,7 +1,5 @@
 //! Roles in the Admin API. The gateway of these tests has two teams, `shop` and `blog`.
 
-#![allow(clippy::unwrap_used, reason = "in a test the panic is the report")]
-
 mod grants;
 mod reads;
 mod table;
