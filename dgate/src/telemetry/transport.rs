@@ -4,7 +4,7 @@
 use crate::config::{Limit, OtlpProtocol};
 use bytes::Bytes;
 use dgate_core::upstream::{Protocol, TimeoutsConfig, TlsConfig, Via};
-use dgate_core::{Body, BoxError, Error, ErrorKind, Target, Upstream};
+use dgate_core::{Body, BoxError, Error, Target, Upstream};
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use http::header::{self, HeaderValue};
@@ -106,12 +106,12 @@ impl Collector {
     /// Describes an attempt without a response. The advice of the client is about services, so it is replaced.
     fn failure(&self, error: &Error) -> String {
         let text = error.cause_text().unwrap_or_else(|| error.to_string());
-        let is_connected = error.kind() != ErrorKind::UpstreamConnect;
         match self.protocol {
             OtlpProtocol::Http if text.contains("speaks only HTTP/2") => {
                 "the collector speaks only HTTP/2: set `telemetry.otlp.protocol: grpc`, or use its port for HTTP".into()
             }
-            OtlpProtocol::Grpc if is_connected => {
+            // A server for HTTP/1 ends the handshake of HTTP/2 in many ways.
+            OtlpProtocol::Grpc if !text.contains("refused") => {
                 format!("{text}; if this is the collector's port for HTTP, set `telemetry.otlp.protocol: http/protobuf`")
             }
             _ => text,
