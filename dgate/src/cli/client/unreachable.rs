@@ -12,7 +12,7 @@ pub(super) fn unreachable(base: &str, line: &RequestLine, error: &ureq::Error) -
         (None, ureq::Error::Timeout(_)) => {
             "the server accepts connections but does not respond: is it the Admin API?"
         }
-        // A TLS server closes the connection if there is no handshake.
+        // A TLS server closes a connection that starts with plain HTTP.
         (None, ureq::Error::Protocol(_)) if base.starts_with("http:") => {
             "does it speak HTTPS? try https://"
         }

@@ -38,7 +38,7 @@ pub(super) struct Wait {
 enum Status {
     Single,
     Cluster(Value),
-    /// The reason why there is no answer yet.
+    /// Why the gateway has not responded yet.
     Unavailable(String),
 }
 

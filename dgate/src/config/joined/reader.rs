@@ -145,7 +145,7 @@ impl<'e> Reader<'e> {
         lists
     }
 
-    /// Reports a field that is no list of resources.
+    /// Reports a field that is not a list of resources.
     fn refuse(&mut self, key: Key, node: Node) {
         let errors = read_bundle(&Node::new(Value::Map(vec![(key, node)]))).err();
         self.wrong.extend(errors.into_iter().flatten());
@@ -309,7 +309,7 @@ fn is_settings(tree: &Node) -> bool {
     tree.get("version").is_some()
 }
 
-/// Whether a file has a bundle, and is no configuration file. A syntax error counts too, because only a [`Reader`]
+/// Whether a file is a bundle, and not a configuration file. A syntax error counts too, because only a [`Reader`]
 /// finds one in a later YAML document.
 pub(crate) fn has_bundle(path: &Path, bytes: &[u8]) -> bool {
     outlines(path, bytes)

@@ -106,8 +106,8 @@ impl Follower {
                 .await
                 .is_err()
             {
-                // An id without data is no event. It keeps the client from resuming at a revision that the history
-                // deletes while only others change.
+                // An id without data only moves the client's position. Otherwise a client with a filter could resume
+                // at a revision that the history has deleted meanwhile.
                 return Some(vec![Event::default().id(self.position.to_string())]);
             }
         }
