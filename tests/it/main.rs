@@ -41,6 +41,7 @@ mod on_call;
 mod parity;
 mod paths;
 mod plugins;
+mod protocols;
 mod rollouts;
 mod routing;
 mod sensitive;

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// The proxy that clients connect to.
@@ -48,6 +49,20 @@ pub struct ProxyConfig {
     /// has counts.
     #[schemars(schema_with = "header_names_schema")]
     pub client_ip_headers: Vec<String>,
+    /// Networks or single addresses of load balancers that send the client address with the PROXY protocol.
+    #[serde(
+        deserialize_with = "address::networks",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    #[schemars(schema_with = "address::networks_schema")]
+    pub proxy_protocol: Vec<IpNet>,
+    /// DNS servers for the endpoints of services, instead of the system's, such as `127.0.0.1:8600`. The default port is 53.
+    #[serde(
+        deserialize_with = "address::name_servers",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    #[schemars(schema_with = "address::name_servers_schema")]
+    pub resolvers: Vec<SocketAddr>,
     /// MaxMind database for `{client.country}` and `{client.asn}`, or a list, relative to the configuration file. A reload
     /// reads it again.
     #[serde(
@@ -117,6 +132,8 @@ impl Default for ProxyConfig {
             expose_module_errors: false,
             trusted_proxies: Vec::new(),
             client_ip_headers: vec!["X-Forwarded-For".to_owned()],
+            proxy_protocol: Vec::new(),
+            resolvers: Vec::new(),
             geoip_file: Vec::new(),
             limits: LimitsConfig::default(),
             drain_delay: None,
@@ -151,6 +168,9 @@ pub struct ProxyTlsConfig {
     /// trusts it.
     #[serde(default)]
     pub self_signed: bool,
+    /// Also serves HTTP/3, on the UDP ports with the numbers of `listen`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub http3: bool,
     /// Gets and renews certificates for the names of domains and routes. `{}` uses Let's Encrypt, and accepts its terms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeConfig>,
@@ -182,7 +202,7 @@ pub struct LimitsConfig {
     pub max_connections: Limit<u32>,
     /// Maximum number of connections per client address.
     pub max_connections_per_ip: Limit<u32>,
-    /// Maximum number of concurrent requests on one HTTP/2 connection of a client; further ones wait in the client.
+    /// Maximum number of concurrent requests on one HTTP/2 or HTTP/3 connection of a client; further ones wait in the client.
     #[schemars(range(min = 1, max = 65536))]
     pub max_http2_streams: u32,
 }

@@ -24,6 +24,9 @@ pub(crate) const SOCKET_FORMAT: &str = "dgate-listen-or-socket";
 /// The `format` keyword of a network in JSON Schemas.
 pub const NETWORK_FORMAT: &str = "dgate-network";
 
+/// The `format` keyword of a DNS server in JSON Schemas.
+pub(crate) const NAME_SERVER_FORMAT: &str = "dgate-name-server";
+
 /// An invalid address. The message includes a valid example.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -244,6 +247,35 @@ pub(crate) fn networks<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec
 /// The schema of [`networks`].
 pub(crate) fn networks_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "array", "items": { "type": "string", "format": NETWORK_FORMAT } })
+}
+
+/// Parses the address of a DNS server, whose port is optional.
+pub(crate) fn parse_name_server(text: &str) -> Result<SocketAddr, AddressError> {
+    let address = match text.parse::<IpAddr>() {
+        Ok(address) => Some(SocketAddr::new(address, 53)),
+        Err(_) => text.parse::<SocketAddr>().ok().filter(|a| a.port() != 0),
+    };
+    address.ok_or_else(|| {
+        AddressError(format!(
+            "invalid DNS server `{text}`: write an IP address with an optional port, for example `10.0.0.2` or `127.0.0.1:8600`"
+        ))
+    })
+}
+
+/// Deserializes one DNS server or a list, with [`parse_name_server`].
+pub(crate) fn name_servers<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<SocketAddr>, D::Error> {
+    let texts: Vec<String> = one_or_many(deserializer)?;
+    texts
+        .iter()
+        .map(|text| parse_name_server(text).map_err(de::Error::custom))
+        .collect()
+}
+
+/// The schema of [`name_servers`].
+pub(crate) fn name_servers_schema(_: &mut SchemaGenerator) -> Schema {
+    or_list(json_schema!({ "type": "string", "format": NAME_SERVER_FORMAT }))
 }
 
 #[cfg(test)]

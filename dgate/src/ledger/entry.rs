@@ -6,7 +6,7 @@
 use super::change::{ChangeSet, Op, Options};
 use super::command::{Command, RolloutCommand};
 use super::file::Declaration;
-use super::novelties::needs_routing;
+use super::novelties::{needs_protocols, needs_routing};
 use super::plugin_records::{PLUGIN_RECORDS, is_plugin_record};
 use super::{Unreadable, layout};
 use crate::config::Node;
@@ -83,7 +83,7 @@ struct WrittenFile {
 
 impl Entry {
     /// The letters of all kinds of entries. Commands of the cluster itself use `r` and `n`.
-    pub(crate) const KINDS: &str = "ciopuhw";
+    pub(crate) const KINDS: &str = "ciopuhwg";
 
     /// The letter of its kind. An entry needs a new letter if the previous release would apply it differently.
     pub(crate) fn kind(&self) -> char {
@@ -100,8 +100,11 @@ impl Entry {
         };
         let has_routing =
             |op: &Op| matches!(op, Op::Put(spec, _) | Op::Restore(spec) if needs_routing(spec));
+        let has_protocols =
+            |op: &Op| matches!(op, Op::Put(spec, _) | Op::Restore(spec) if needs_protocols(spec));
         match &self.command {
             // A release that knows this letter knows the following ones too.
+            _ if self.change.ops.iter().any(has_protocols) => 'g',
             _ if self.options.needs_teams() => 'w',
             Command::Rollout(command)
                 if matches!(**command, RolloutCommand::Steer { .. })

@@ -37,6 +37,22 @@ pub(super) fn needs_routing(spec: &Spec) -> bool {
     }
 }
 
+/// Whether a resource needs a release that knows the letter `g`.
+pub(super) fn needs_protocols(spec: &Spec) -> bool {
+    if !matches!(spec, Spec::Service(_)) {
+        return false;
+    }
+    let written = spec.to_json();
+    [
+        "/grpc_web",
+        "/proxy_protocol",
+        "/load_balancer/sticky",
+        "/load_balancer/slow_start",
+    ]
+    .iter()
+    .any(|field| written.pointer(field).is_some())
+}
+
 fn is_new(plugin: &PluginUse) -> bool {
     let has = |field: &str| plugin.config.get(field).is_some();
     match &*plugin.name {
@@ -58,6 +74,22 @@ mod tests {
     use crate::config::Node;
     use crate::resource::Kind;
     use serde_json::json;
+
+    #[test]
+    fn new_protocols_of_a_service_need_the_new_release() {
+        for (mut fields, needs) in [
+            (json!({"load_balancer": {"policy": "random"}}), false),
+            (json!({"load_balancer": {"sticky": "id"}}), true),
+            (json!({"load_balancer": {"slow_start": "30s"}}), true),
+            (json!({"grpc_web": true}), true),
+            (json!({"proxy_protocol": "v2"}), true),
+        ] {
+            fields["name"] = "a".into();
+            fields["urls"] = json!(["h2c://a"]);
+            let spec = Spec::stored(Kind::Service, &Node::from_json(&fields)).unwrap();
+            assert_eq!(needs_protocols(&spec), needs, "{fields}");
+        }
+    }
 
     #[test]
     fn only_new_fields_and_values_need_the_new_release() {

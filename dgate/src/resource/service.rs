@@ -6,7 +6,7 @@ use crate::input::{NAME, PluginUse};
 use dgate_core::layer::{BreakerConfig, MaxInflightConfig, RetryConfig};
 pub use dgate_core::upstream::{Balancing, LoadBalancerConfig as LoadBalancer};
 use dgate_core::upstream::{
-    ConnectionsConfig, HeaderCase, HealthConfig, Protocol, TimeoutsConfig, TlsConfig,
+    ConnectionsConfig, HeaderCase, HealthConfig, Protocol, ProxyProtocol, TimeoutsConfig, TlsConfig,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,12 @@ pub struct Service {
     /// need `auto` or `http1`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub protocol: Protocol,
+    /// Translates gRPC-Web from browsers to gRPC. The service must speak HTTP/2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub grpc_web: bool,
+    /// Begins each connection with a PROXY protocol header that has the client address: `none`, `v1` or `v2`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub proxy_protocol: ProxyProtocol,
     /// Sends the client's `Host` instead of the endpoint's. Most web applications need it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preserve_host: bool,

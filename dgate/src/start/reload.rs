@@ -79,6 +79,7 @@ fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &
         Some(cluster)
     };
     let self_signed = |config: &Config| config.proxy.tls.as_ref().map(|tls| tls.self_signed);
+    let http3 = |config: &Config| config.proxy.tls.as_ref().is_some_and(|tls| tls.http3);
     let all = [
         ("node", started.node != now.node),
         ("log.format", started.log.format != now.log.format),
@@ -94,6 +95,7 @@ fn waits_for_a_restart(started: &Config, now: &Config) -> impl Iterator<Item = &
             "proxy.tls.self_signed",
             self_signed(started) != self_signed(now),
         ),
+        ("proxy.tls.http3", http3(started) != http3(now)),
         ("admin.listen", started.admin.listen != now.admin.listen),
         (
             "admin.status_listen",

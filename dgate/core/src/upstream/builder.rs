@@ -3,7 +3,8 @@
 use super::Upstream;
 use super::client::{Client, Resolve, Tls};
 use super::config::{
-    ConnectionsConfig, HeaderCase, Limits, Protocol, Timeouts, TimeoutsConfig, TlsConfig,
+    ConnectionsConfig, HeaderCase, Limits, Protocol, ProxyProtocol, Timeouts, TimeoutsConfig,
+    TlsConfig,
 };
 use super::custom::CustomLayers;
 use super::endpoint::{Endpoints, EndpointsConfig, HealthConfig, LoadBalancerConfig, System};
@@ -34,6 +35,8 @@ pub struct UpstreamBuilder {
     timeouts: Timeouts,
     connections: ConnectionsConfig,
     protocol: Protocol,
+    grpc_web: bool,
+    proxy_protocol: ProxyProtocol,
     tls: TlsConfig,
     via: Option<Via>,
     preserve_host: bool,
@@ -109,6 +112,16 @@ impl UpstreamBuilder {
     /// Sets the HTTP version.
     pub fn protocol(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
+        self
+    }
+    /// Translates gRPC-Web to gRPC. The endpoints must speak HTTP/2.
+    pub fn grpc_web(mut self, translate: bool) -> Self {
+        self.grpc_web = translate;
+        self
+    }
+    /// Begins each connection with a PROXY protocol header. Clients with different addresses then share no connection.
+    pub fn proxy_protocol(mut self, version: ProxyProtocol) -> Self {
+        self.proxy_protocol = version;
         self
     }
     /// Sets TLS for `https://` endpoints.

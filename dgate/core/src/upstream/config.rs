@@ -28,6 +28,20 @@ impl Protocol {
     }
 }
 
+/// Version of the PROXY protocol header that begins each connection to an upstream.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ProxyProtocol {
+    /// No header.
+    #[default]
+    None,
+    /// The text form.
+    V1,
+    /// The binary form.
+    V2,
+}
+
 /// Spelling of header names in HTTP/1.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -27,7 +27,9 @@ pub use builder::UpstreamBuilder;
 pub use client::{
     Resolve, Resolved, SIDE_THREADS, TunnelGuard, enter_worker, set_workers, worker, workers,
 };
-pub use config::{ConnectionsConfig, HeaderCase, Protocol, TimeoutsConfig, TlsConfig};
+pub use config::{
+    ConnectionsConfig, HeaderCase, Protocol, ProxyProtocol, TimeoutsConfig, TlsConfig,
+};
 pub use endpoint::{
     ActiveConfig, Balancing, HashKey, HealthConfig, LoadBalancerConfig, PassiveConfig,
 };

@@ -58,6 +58,6 @@ cluster:
   (pick ($config.log | default dict) "format")
   (pick $config.admin "listen" "status_listen" "tls")
   (pick $config.proxy "listen" "workers" "socket_mode")
-  (pick ($config.proxy.tls | default dict) "listen" "self_signed")
+  (pick ($config.proxy.tls | default dict) "listen" "self_signed" "http3")
   | toJson | sha256sum -}}
 {{- end -}}

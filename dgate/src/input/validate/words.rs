@@ -11,7 +11,8 @@ use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
 use super::super::address::{
-    LISTEN_FORMAT, ListenAddr, NETWORK_FORMAT, SOCKET_FORMAT, parse_network, socket_path,
+    LISTEN_FORMAT, ListenAddr, NAME_SERVER_FORMAT, NETWORK_FORMAT, SOCKET_FORMAT,
+    parse_name_server, parse_network, socket_path,
 };
 use super::super::tree::{Node, Value};
 use super::{Check, listed, type_names};
@@ -34,6 +35,7 @@ pub(super) fn format_error(format: &str, text: &str) -> Option<String> {
             socket => socket.err()?.to_string(),
         },
         TIME_FORMAT => parse_time(text).err()?.to_owned(),
+        NAME_SERVER_FORMAT => parse_name_server(text).err()?.to_string(),
         NETWORK_FORMAT => parse_network(text).err()?.to_string(),
         _ => return None,
     })
@@ -219,6 +221,7 @@ fn expectations(
             Some(SIZE_FORMAT) => Some("a size such as `64KiB`"),
             Some(STATUS_FORMAT) => Some("statuses such as `500-599`"),
             Some(LISTEN_FORMAT | SOCKET_FORMAT) => Some("an address such as `127.0.0.1:8080`"),
+            Some(NAME_SERVER_FORMAT) => Some("a DNS server such as `127.0.0.1:8600`"),
             Some(NETWORK_FORMAT) => Some("a network such as `10.0.0.0/8`"),
             _ => None,
         });

@@ -210,6 +210,8 @@ impl Run<'_> {
             .timeouts(&spec.timeouts)
             .connections(connections)
             .protocol(spec.protocol)
+            .grpc_web(spec.grpc_web)
+            .proxy_protocol(spec.proxy_protocol)
             .tls(tls)
             .preserve_host(spec.preserve_host)
             .rewrite_location(spec.rewrite_location.unwrap_or(true))

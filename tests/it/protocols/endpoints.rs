@@ -1,0 +1,1 @@
+//! Sticky cookies, slow start and SRV records.

@@ -1,0 +1,1 @@
+//! WebSockets and early hints over HTTP/2.
