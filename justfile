@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api doctest install node kubernetes nextest
+verify: check-fmt check-docs deny clippy check-fuzz api doctest install node python kubernetes nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -205,6 +205,17 @@ node:
     tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
+
+# Check the Python, and test the protocols with HAProxy, grpcio and aioquic. .ci/run installs them
+[group('verify')]
+python:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    just binary
+    export PYTHONPATH=$PWD/target/ci-tools/python PYTHONDONTWRITEBYTECODE=1
+    python3 -m ruff check --no-cache --line-length=120 tests/python
+    python3 -m ruff format --check --no-cache --line-length=120 tests/python
+    DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") python3 -m pytest -q -p no:cacheprovider tests/python
 
 # Test the Helm chart and the compose file. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
 [group('verify')]

@@ -234,13 +234,13 @@ async function stateless(step) {
     await serve(nodes, "/hello", "second {{ <ü> }}");
   });
 
-  await step("restarts for HTTPS and IPv6, and loses no request", async () => {
-    const values = { ipv6: true, config: { resources, proxy: { tls: { self_signed: true } } } };
+  await step("restarts for HTTPS, HTTP/3 and IPv6, and loses no request", async () => {
+    const values = { ipv6: true, config: { resources, proxy: { tls: { self_signed: true, http3: true } } } };
     nodes = await release.underTraffic("/app", () => release.upgrade(values));
     const { spec } = await api(`${release.core}/services/dgate`);
     assert.deepEqual(
-      spec.ports.map(({ port }) => port),
-      [80, 443],
+      spec.ports.map(({ port, protocol }) => `${port}/${protocol}`),
+      ["80/TCP", "443/TCP", "443/UDP"],
     );
     assert.equal((await ask(`https://${nodes[0].address}:8443/app`, { rejectUnauthorized: false })).status, 200);
   });

@@ -8,9 +8,9 @@ import { createInterface } from "node:readline";
 import { site, until } from "./prometheus.js";
 import { listen } from "./world.js";
 
-export const sources = join(import.meta.dirname, "../python");
+const sources = join(import.meta.dirname, "../python");
 const packages = [process.env.PYTHONPATH, join(import.meta.dirname, "../../target/ci-tools/python")];
-export const python = { env: { PATH: process.env.PATH, PYTHONPATH: packages.filter(Boolean).join(delimiter) } };
+const python = { env: { PATH: process.env.PATH, PYTHONPATH: packages.filter(Boolean).join(delimiter) } };
 
 /** Why the tests cannot run here, or false. */
 export const skip =

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { describe, test } from "node:test";
-import { run, site, until } from "./prometheus.js";
-import { collector, gateway, python, skip, sources } from "./telemetry.js";
+import { site, until } from "./prometheus.js";
+import { collector, gateway, skip } from "./telemetry.js";
 import { listen } from "./world.js";
 
 const TRACE = "0af7651916cd43dd8448eb211c80319c";
@@ -18,11 +18,6 @@ const has = (actual, expected) =>
   assert.deepEqual(Object.fromEntries(Object.keys(expected).map((key) => [key, actual[key]])), expected);
 
 describe("telemetry", { skip, concurrency: 3 }, () => {
-  test("the collector passes its linter", async () => {
-    for (const command of [["check"], ["format", "--check"]])
-      await run("python3", ["-m", "ruff", ...command, "--no-cache", "--line-length=120", sources], python);
-  });
-
   for (const protocol of ["http/protobuf", "grpc"]) {
     test(`${protocol}: a request appears in a trace, in the log and in the metrics`, async (t) => {
       const otel = await collector(t);

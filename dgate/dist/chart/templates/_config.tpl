@@ -2,6 +2,11 @@
 {{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}
 {{- end -}}
 
+{{/* Not empty if the gateway serves HTTP/3. */}}
+{{- define "dgate.http3" -}}
+{{- if (((.Values.config.proxy).tls).http3) }}true{{ end -}}
+{{- end -}}
+
 {{/* The settings that belong to the chart. */}}
 {{- define "dgate.settings" -}}
 {{- $host := include "dgate.host" . -}}

@@ -56,6 +56,9 @@ spec:
         {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
         - { name: https, containerPort: 8443 }
         {{- end }}
+        {{- if include "dgate.http3" . }}
+        - { name: http3, containerPort: 8443, protocol: UDP }
+        {{- end }}
         {{- if .Values.admin.expose }}
         - { name: admin, containerPort: 9080 }
         {{- end }}

@@ -18,6 +18,9 @@ spec:
     {{- if hasKey (.Values.config.proxy | default dict) "tls" }}
     - { name: https, port: {{ .Values.service.tlsPort }}, targetPort: https }
     {{- end }}
+    {{- if include "dgate.http3" . }}
+    - { name: http3, port: {{ .Values.service.tlsPort }}, targetPort: http3, protocol: UDP }
+    {{- end }}
 ---
 # All pods, also those that are not ready: the nodes find each other here, and Prometheus finds the metrics.
 apiVersion: v1
