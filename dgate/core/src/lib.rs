@@ -5,7 +5,7 @@
 //!
 //! | Modules | Subject |
 //! | --- | --- |
-//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` [`quota`] [`target`] `timeline` [`units`] | basic types |
+//! | [`alive`] [`batch`] [`mod@body`] `buffer` [`consumer`] [`content`] [`error`] [`exchange`] `grpc` `handover` `json_schema` [`key`] `matcher` [`metrics`] [`pem`] `places` `proxy_protocol` [`quota`] [`target`] `timeline` [`units`] | basic types |
 //! | [`authenticate`] [`password`] [`pipeline`] [`placeholder`] [`reply`] | authentication, boxed stacks, values of requests in texts, error responses |
 //! | [`layer`] | traffic layers, one per file |
 //! | [`hook`] [`mod@plugin`] [`registry`] `shadow` [`transform`] | the five hooks, native plugins, copies of requests |
@@ -25,6 +25,8 @@ pub mod frames;
 #[cfg(any(test, dgate_fuzz))]
 pub mod fuzz;
 #[doc(hidden)]
+pub mod grpc;
+#[doc(hidden)]
 pub mod handover;
 #[cfg(feature = "json-schema")]
 pub mod json_schema;
@@ -38,6 +40,8 @@ pub mod origin_pattern;
 pub mod pem;
 #[doc(hidden)]
 pub mod places;
+#[doc(hidden)]
+pub mod proxy_protocol;
 pub mod quota;
 #[doc(hidden)]
 pub mod rate;

@@ -7,6 +7,7 @@
 //! ```
 
 mod access;
+mod alt_svc;
 #[cfg(feature = "cli")]
 mod certificates;
 mod client_ip;
@@ -31,7 +32,7 @@ pub use settings::Settings;
 pub(crate) use storage::open as open_storage;
 
 use crate::control::Control;
-use crate::server::ConnInfo;
+use crate::server::{ConnInfo, WebSocketHandshake};
 use crate::snapshot::extractors::add_connect_info;
 use crate::snapshot::{Current, Resolved, Site, no_route, wrong_method};
 use arc_swap::ArcSwap;
@@ -163,6 +164,8 @@ impl DGate {
             .measure(&mut req)
             .expose_module_errors(settings.expose_module_errors);
         settings.prepare(&ctx, &req);
+        let has_http3 = alt_svc::prepare(conn, &ctx, host.as_ref());
+        let mut handshake = None;
         let work = match sound {
             Err(error) => edge
                 .refuse(error, &req, host.as_ref())
@@ -177,6 +180,7 @@ impl DGate {
                     && ctx.wants_upgrade()
                 {
                     ctx.vars().insert(tunnels.clone());
+                    handshake = WebSocketHandshake::of(&ctx, &req);
                 }
                 match &self.0.layered {
                     #[cfg(feature = "cli")]
@@ -193,8 +197,12 @@ impl DGate {
                 }
             }
         };
+        let work = match handshake {
+            Some(handshake) => work.map(|work| handshake.check(work)),
+            None => work,
+        };
         Handling {
-            decorated: (has_token || settings.decorates()).then(|| edge.clone()),
+            decorated: (has_token || has_http3 || settings.decorates()).then(|| edge.clone()),
             record: Some(record),
             work: work.map_err(Some),
         }
@@ -237,6 +245,8 @@ impl Future for Handling {
             .map(|edge| (edge, record.exchange().clone()));
         let mut response = record.finish(result);
         if let Some((edge, ctx)) = decorated {
+            // First, so that `response_headers` can replace it.
+            alt_svc::set(&ctx, response.headers_mut());
             edge.settings.load().decorate(&ctx, &mut response);
             // Last, so that no cache gets the timings, and no setting allows one to store them.
             ctx.show_timings(response.headers_mut());

@@ -1,6 +1,7 @@
 //! Assembles the stack of a route from layers. `upstream/stack.rs` in `dgate-core` does the same for a service.
 
 use dgate_core::hook::Handlers;
+use dgate_core::layer::grpc_timeout::GrpcTimeoutLayer;
 use dgate_core::layer::rewrite::to_other_slash;
 use dgate_core::layer::{BodyLimitLayer, UpstreamPathLayer};
 use dgate_core::pipeline::Answer;
@@ -111,7 +112,9 @@ pub(super) fn route(
     // Plugins are outside the modules, so that a limit rejects requests before JavaScript runs, and modules know the consumer.
     let stack = around(others, end);
     // No other plugin or module sees a request that is too large.
-    let stack = Pipeline::of(limit.layer(stack));
+    let stack = limit.layer(stack);
+    // `grpc-timeout` includes the time in plugins and modules.
+    let stack = Pipeline::of(GrpcTimeoutLayer.layer(stack));
     // `cors` answers preflights before any authentication, and lets web pages read all errors.
     match first {
         [] => stack,

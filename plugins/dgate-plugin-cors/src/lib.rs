@@ -20,13 +20,14 @@
 //!
 //! [`CorsLayer`]: tower_http::cors::CorsLayer
 
+use dgate_core::grpc::Variant;
 use dgate_core::origin_pattern::OriginPattern;
 use dgate_core::units::Duration;
 use dgate_core::{
     Body, BoxError, BoxFuture, Error, Exchange, FieldError, Pipeline, PipelineLayer, Plugin,
     Request, Response, Setup, plugin,
 };
-use http::{HeaderName, Method, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -256,12 +257,15 @@ impl Service<Request> for Cors {
             req.extensions_mut().insert(PlainOptions);
             *req.method_mut() = Method::GET;
         }
+        let is_grpc_web = Variant::of_call(&req).is_some_and(Variant::is_web);
         let answer = self.0.call(req);
         Box::pin(async move {
             let Ok(mut response) = answer.await;
             // tower-http sends the rest of the policy to every origin.
             if !(response.headers()).contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
                 withdraw(&mut response);
+            } else if is_grpc_web {
+                expose_grpc_status(response.headers_mut());
             }
             let carried = response.extensions_mut().remove::<DeferredError>();
             let Some(error) = carried.and_then(|carried| carried.0.lock().take()) else {
@@ -273,6 +277,21 @@ impl Service<Request> for Cors {
             }
             Err(error.into())
         })
+    }
+}
+
+/// Lets a page read the result of a gRPC-Web call that has failed before its first message.
+fn expose_grpc_status(headers: &mut HeaderMap) {
+    const NAMES: &str = "grpc-status,grpc-message,grpc-status-details-bin";
+    let all = match headers.get(header::ACCESS_CONTROL_EXPOSE_HEADERS) {
+        // One line, because some proxies keep only the first.
+        Some(listed) if !listed.is_empty() => {
+            HeaderValue::try_from([listed.as_bytes(), b",", NAMES.as_bytes()].concat()).ok()
+        }
+        _ => Some(HeaderValue::from_static(NAMES)),
+    };
+    if let Some(all) = all {
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, all);
     }
 }
 

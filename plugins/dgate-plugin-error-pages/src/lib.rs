@@ -20,12 +20,13 @@ mod page;
 
 pub use page::Page;
 
+use dgate_core::grpc::is_grpc;
 use dgate_core::reply::{OnResponseLayer, is_early, is_for_error};
 use dgate_core::{
     BoxError, Exchange, FieldError, HookSet, Pipeline, PipelineLayer, Plugin, Request, Response,
     Setup,
 };
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderValue, header};
 use page::Prepared;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -162,9 +163,4 @@ impl Pages {
             false => page.put_into(ctx, response).await,
         }
     }
-}
-
-fn is_grpc(request: &HeaderMap) -> bool {
-    let content_type = request.get(header::CONTENT_TYPE);
-    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }

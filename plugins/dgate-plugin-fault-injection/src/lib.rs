@@ -12,6 +12,7 @@
 //! # Ok(()) }
 //! ```
 
+use dgate_core::grpc::{self, Variant};
 use dgate_core::units::Duration;
 use dgate_core::{
     BoxError, Error, ErrorKind, Exchange, FieldError, Flow, Plugin, Request, Setup, plugin,
@@ -44,6 +45,10 @@ pub struct Abort {
     /// The status of the response.
     #[schemars(range(min = 400, max = 599))]
     pub status: u16,
+    /// The `grpc-status` for gRPC calls, from 1 to 16. By default, it follows from `status`.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = 16))]
+    pub grpc_status: Option<u16>,
     /// The share of the requests, from 0 to 100.
     #[serde(default = "all")]
     #[schemars(range(min = 0, max = 100))]
@@ -71,6 +76,7 @@ fn all() -> f64 {
 #[derive(Clone, Debug)]
 pub struct FaultInjection {
     abort: Option<(StatusCode, f64)>,
+    grpc_status: Option<u16>,
     delay: Option<Delay>,
 }
 
@@ -94,6 +100,12 @@ impl Plugin for FaultInjection {
         {
             return Err(FieldError::new("/delay/duration", "expected at most 10m").into());
         }
+        let grpc_status = abort.as_ref().and_then(|abort| abort.grpc_status);
+        if grpc_status.is_some_and(|code| !(1..=16).contains(&code)) {
+            return Err(
+                FieldError::new("/abort/grpc_status", "expected a status from 1 to 16").into(),
+            );
+        }
         let abort = abort.map(|abort| match StatusCode::from_u16(abort.status) {
             Ok(status) if (400..600).contains(&abort.status) => Ok((status, abort.percentage)),
             _ => Err(FieldError::new(
@@ -103,6 +115,7 @@ impl Plugin for FaultInjection {
         });
         Ok(Self {
             abort: abort.transpose()?,
+            grpc_status,
             delay,
         })
     }
@@ -115,9 +128,13 @@ impl Plugin for FaultInjection {
         {
             tokio::time::sleep(delay.duration.get()).await;
         }
-        match self.abort.filter(|(_, percentage)| strikes(*percentage)) {
-            Some((status, _)) => Err(Error::new(ErrorKind::Injected).with_status(status).into()),
-            None => Ok(req),
-        }
+        let Some((status, _)) = self.abort.filter(|(_, percentage)| strikes(*percentage)) else {
+            return Ok(req);
+        };
+        let error = Error::new(ErrorKind::Injected).with_status(status);
+        Err(match self.grpc_status.zip(Variant::of_call(&req)) {
+            Some((code, _)) => error.with_header(grpc::STATUS, code.into()).into(),
+            None => error.into(),
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use dgate_core::FieldError;
 use dgate_core::authenticate::{claims_identity, drop_all};
+use dgate_core::grpc::is_grpc;
 use dgate_core::transform::is_framing;
 use http::{HeaderMap, HeaderName, header};
 use schemars::JsonSchema;
@@ -70,9 +71,7 @@ impl Filter {
 
     pub(crate) fn apply(&self, headers: &mut HeaderMap) {
         let is_upgrade = headers.contains_key(header::UPGRADE);
-        let content_type = headers.get(header::CONTENT_TYPE);
-        let is_grpc =
-            content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        let is_grpc = is_grpc(headers);
         drop_all(headers, |name| {
             let text = name.as_str();
             let of_protocol = is_upgrade && text.starts_with("sec-websocket-")

@@ -141,7 +141,7 @@ async fn clients_that_prefer_json_keep_the_problem_document() {
         ["GET /\nAccept: application/json, text/plain, */*", 404, problem],
         ["GET /\nAccept: text/html;q=0.5, application/problem+json", 404, problem],
         ["GET /\nAccept: text/html;q=0, */*", 404, problem],
-        ["POST /\nContent-Type: application/grpc", 404, {"code": "no_route"}],
+        ["POST /\nContent-Type: application/grpc", 200, {"grpc-status": "12", "body": ""}],
     ]);
     responds(&gateway, rows).await;
 }

@@ -69,13 +69,11 @@ impl MediaTypes {
 
 /// Whether a `Content-Type`, or the first choice of an `Accept`, is a type for streams.
 pub fn is_stream(value: &HeaderValue) -> bool {
-    let types = [
-        "text/event-stream",
-        "multipart/x-mixed-replace",
-        "application/grpc",
-    ];
-    types.iter().any(|name| {
+    let is = |name: &str| {
         let start = value.as_bytes().get(..name.len());
         start.is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))
-    })
+    };
+    is("text/event-stream")
+        || is("multipart/x-mixed-replace")
+        || crate::grpc::Variant::of_type(value).is_some()
 }

@@ -3,6 +3,9 @@
 pub mod adapter;
 pub mod body_limit;
 pub mod breaker;
+#[doc(hidden)]
+pub mod grpc_timeout;
+pub mod grpc_web;
 pub mod headers;
 pub mod inflight;
 pub mod retry;
@@ -13,6 +16,7 @@ pub mod trace;
 pub use adapter::{AxumLayer, axum};
 pub use body_limit::{BodyLimit, BodyLimitLayer};
 pub use breaker::{BreakerConfig, CircuitBreaker, CircuitBreakerLayer};
+pub use grpc_web::{GrpcWeb, GrpcWebLayer};
 pub use headers::{SetHeaders, SetHeadersLayer};
 pub use inflight::{MaxInflight, MaxInflightConfig, MaxInflightLayer};
 pub use retry::{Retry, RetryConfig, RetryLayer};

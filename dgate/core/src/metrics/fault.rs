@@ -1,9 +1,7 @@
 //! What counts as an error, for the dashboard and for the guard of rollouts.
 
 use crate::error::{ErrorKind, Origin};
-use http::{HeaderMap, HeaderName, StatusCode};
-
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+use http::{HeaderMap, StatusCode};
 
 /// What can go wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +31,12 @@ impl Fault {
 
     /// The code and the fault of a gRPC call that has failed, from its head or its trailers.
     pub fn of_grpc(headers: &HeaderMap) -> Option<(u16, Self)> {
-        let code = headers.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()?;
+        let code = headers
+            .get(crate::grpc::STATUS)?
+            .to_str()
+            .ok()?
+            .parse()
+            .ok()?;
         let fault = match code {
             // OK and CANCELLED
             0 | 1 => return None,

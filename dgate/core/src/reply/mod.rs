@@ -1,9 +1,11 @@
 //! Turns errors into responses. No other module does this.
 //!
 //! The response is a problem document (RFC 9457) with `type` (`urn:dgate:error:<code>`), `title`, `status`, `detail`,
-//! `code` and `request_id`. It contains no causes or addresses, except with [`problem_exposed`].
+//! `code` and `request_id`. It contains no causes or addresses, except with [`problem_exposed`]. The client of a gRPC call
+//! gets a `grpc-status` instead.
 
 mod early;
+pub(crate) mod grpc;
 mod on_response;
 
 pub(crate) use early::{Handled, take_error};

@@ -16,7 +16,8 @@ pub enum Rewritten {
     Untouched(Body),
 }
 
-/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`.
+/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`. The body of
+/// `application/grpc+json` is no JSON document, but a stream of framed messages.
 pub fn is_json(headers: &HeaderMap) -> bool {
     let text = headers
         .get(header::CONTENT_TYPE)
@@ -28,7 +29,7 @@ pub fn is_json(headers: &HeaderMap) -> bool {
             .is_some_and(|tail| tail.eq_ignore_ascii_case(end))
     };
     let is = |name: &str| media_type.eq_ignore_ascii_case(name);
-    is("application/json") || is("text/json") || ends("+json")
+    is("application/json") || is("text/json") || ends("+json") && !crate::grpc::is_grpc(headers)
 }
 
 /// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that describe it. Like

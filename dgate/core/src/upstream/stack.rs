@@ -5,16 +5,18 @@ use super::custom::CustomLayers;
 use super::dispatch::Dispatch;
 use super::endpoint::{BalanceLayer, Endpoints, Progress};
 use super::forward::ForwardLayer;
+use super::grpc::Calls;
 use super::protection::Protection;
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::hook::FetchUpstreamLayer;
 use crate::layer::breaker::FallbackLayer;
+use crate::layer::grpc_timeout::GrpcTimeoutLayer;
 use crate::layer::retry::RetryPolicy;
 use crate::layer::rewrite::Cut;
 use crate::layer::{
-    CircuitBreakerLayer, MaxInflightLayer, RetryLayer, StripPrefixLayer, TimeoutLayer,
+    CircuitBreakerLayer, GrpcWebLayer, MaxInflightLayer, RetryLayer, StripPrefixLayer, TimeoutLayer,
 };
 use crate::pipeline::step::{Around, Call, Step};
 use crate::pipeline::{Answer, Pipeline};
@@ -29,6 +31,7 @@ pub(super) struct Parts {
     pub(super) fallback: Option<FallbackLayer>,
     pub(super) custom: Option<CustomLayers>,
     pub(super) forward: ForwardLayer,
+    pub(super) grpc_web: bool,
     pub(super) cut: Cut,
     pub(super) timeouts: Timeouts,
 }
@@ -83,10 +86,18 @@ pub(super) fn assemble(parts: &Parts) -> Pipeline {
         .inside_if(parts.fallback.clone())
         // All attempts lose the same prefix.
         .inside_if(StripPrefixLayer::of(&parts.cut));
-    Pipeline::of(Arc::new(Stack {
+    let stack = Arc::new(Stack {
         steps,
         parts: parts.clone(),
-    }))
+    });
+    // The layers for gRPC are no steps, so that they do not enlarge the future of other requests. `grpc-timeout` includes
+    // the time in the queue.
+    let stack = Pipeline::of(Calls(stack).inside(GrpcTimeoutLayer));
+    match parts.grpc_web {
+        // Everything inside sees gRPC, and all attempts share one translation.
+        true => Pipeline::of(stack.inside(GrpcWebLayer::new())),
+        false => stack,
+    }
 }
 
 struct Stack<S> {

@@ -2,8 +2,9 @@
 //! trailers.
 
 use super::figures::{Fault, Status};
+use dgate_core::grpc::is_grpc;
 use dgate_core::{Body, Response};
-use http::{HeaderMap, header};
+use http::HeaderMap;
 use http_body::Body as _;
 use http_body_util::BodyExt;
 
@@ -14,9 +15,7 @@ pub(super) fn failure(headers: &HeaderMap) -> Option<(Status, Fault)> {
 
 /// Whether the result of a call is still to come.
 pub(super) fn is_pending(response: &Response) -> bool {
-    let content_type = response.headers().get(header::CONTENT_TYPE);
-    content_type.is_some_and(|name| name.as_bytes().starts_with(b"application/grpc"))
-        && !response.body().is_end_stream()
+    is_grpc(response.headers()) && !response.body().is_end_stream()
 }
 
 /// Calls `failed` if the trailers report a failure.

@@ -3,6 +3,7 @@
 use super::config::FallbackConfig;
 use crate::body::{Body, BoxError, Lender, Request, RequestBody, Response};
 use crate::error::{Error, ErrorKind};
+use crate::grpc::Substitute;
 use crate::pipeline::Pipeline;
 use crate::pipeline::step::{Call, Step};
 use bytes::Bytes;
@@ -76,6 +77,7 @@ impl<X: Send, S: Step<X>> Step<X> for Fallback<S> {
                         .headers_mut()
                         .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
                 }
+                response.extensions_mut().insert(Substitute);
                 Ok(response)
             }
             FallbackLayer::Service(other) => {

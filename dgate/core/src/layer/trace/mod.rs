@@ -7,6 +7,7 @@
 #[doc(hidden)]
 pub mod access;
 mod failure;
+mod grpc;
 #[doc(hidden)]
 pub mod policy;
 mod rejected;
@@ -19,6 +20,7 @@ use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::{Client, Exchange, random_u128, write_hex};
 use crate::metrics::Head;
 use crate::pipeline::Inner;
+use crate::reply::grpc::Caller;
 use crate::reply::{problem, problem_exposed};
 use crate::timeline::{self, Tracer};
 use access::{AccessRecord, Outcome, Text};
@@ -263,6 +265,8 @@ pub struct Record {
     exposed: bool,
     /// The server drops the body of the response, because the method is HEAD.
     bodiless: bool,
+    /// Set for a gRPC call.
+    caller: Option<Caller>,
     head: Head,
     access: Option<Box<AccessRecord>>,
     /// The method and the path for the record of a failure, if there is no access record.
@@ -284,6 +288,7 @@ impl Record {
             written: false,
             exposed: false,
             bodiless: req.method() == Method::HEAD,
+            caller: Caller::of(req),
             head: Head::default(),
             line: access.is_none().then(line),
             access,
@@ -317,6 +322,7 @@ impl Record {
             written: true,
             exposed: false,
             bodiless: false,
+            caller: None,
             head: Head::default(),
             access: None,
             line: None,
@@ -334,7 +340,7 @@ impl Record {
         &self.ctx
     }
 
-    /// Creates the response, with a problem document for errors. The record is written when its body ends.
+    /// Creates the response, with a problem document or a `grpc-status` for errors. The record is written when its body ends.
     pub fn finish(mut self, result: Result<Response, BoxError>) -> http::Response<Recorded> {
         let mut error = None;
         if !self.written
@@ -364,6 +370,19 @@ impl Record {
         if let Some(observer) = self.ctx.observer() {
             observer.responded(&mut response, error);
         }
+        match self.caller {
+            None => self.recorded(response, error),
+            Some(caller) => self.recorded_call(caller, response, error),
+        }
+    }
+
+    /// Gives the record to the body of the response.
+    #[inline(always)]
+    fn recorded(
+        mut self,
+        response: Response,
+        error: Option<ErrorKind>,
+    ) -> http::Response<Recorded> {
         let status = response.status();
         let exact = response.body().size_hint().exact();
         let expected = exact.or_else(|| self.declared_length(&response));

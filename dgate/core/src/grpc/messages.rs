@@ -1,0 +1,105 @@
+//! Finds the ends of the messages in a body. Each message has a prefix with one byte of flags and its length.
+//!
+//! A status that follows half a message is lost: gRPC-Web clients read it as part of the message, and some gRPC clients
+//! report an internal error instead. So a message waits until it is complete. Clients cannot use it earlier anyway.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use http::HeaderMap;
+use std::mem::take;
+
+const PREFIX: usize = 5;
+/// The flag of the frame with the trailers in gRPC-Web.
+const TRAILERS: u8 = 0x80;
+/// Maximum size of a message that waits for its end. Longer ones stream.
+pub(super) const HELD: usize = 1024 * 1024;
+
+/// The position in a sequence of messages, with the start of an incomplete one.
+#[derive(Default)]
+pub(crate) struct Messages {
+    prefix: [u8; PREFIX],
+    /// The number of bytes in `prefix`. 0 between two messages.
+    read: usize,
+    /// The missing bytes of the message, once its prefix is complete.
+    left: usize,
+    /// Whether the message is longer than [`HELD`].
+    is_long: bool,
+    has_trailers: bool,
+    held: BytesMut,
+}
+
+impl Messages {
+    /// Takes the next part of the body, and returns what can be sent now. Complete messages are not copied.
+    pub(crate) fn push(&mut self, mut data: Bytes) -> Bytes {
+        let rest = data.split_off(self.follow(&data));
+        if !data.is_empty() && !self.held.is_empty() {
+            self.held.extend_from_slice(&data);
+            data = take(&mut self.held).freeze();
+        }
+        self.held.extend_from_slice(&rest);
+        data
+    }
+
+    /// Follows the next part of the body without keeping anything. Returns how many of its bytes need not wait.
+    pub(crate) fn follow(&mut self, data: &[u8]) -> usize {
+        let (mut at, mut ready) = (0, 0);
+        while let Some(&byte) = data.get(at) {
+            if self.read < PREFIX {
+                self.prefix[self.read] = byte;
+                self.read += 1;
+                at += 1;
+                if self.read < PREFIX {
+                    continue;
+                }
+                let [_, length @ ..] = self.prefix;
+                self.left = u32::from_be_bytes(length) as usize;
+                self.is_long = self.left > HELD;
+            }
+            let taken = self.left.min(data.len() - at);
+            at += taken;
+            self.left -= taken;
+            if self.left == 0 {
+                self.read = 0;
+                self.has_trailers |= self.prefix[0] & TRAILERS != 0;
+            }
+            if self.left == 0 || self.is_long {
+                ready = at;
+            }
+        }
+        ready
+    }
+
+    /// Whether a message has begun and not ended.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.read != 0
+    }
+
+    /// Whether a part of an incomplete message was sent.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.is_incomplete() && self.held.is_empty()
+    }
+
+    /// Whether the trailers of gRPC-Web have passed.
+    pub(crate) fn has_trailers(&self) -> bool {
+        self.has_trailers
+    }
+
+    /// Takes the start of an incomplete message.
+    pub(crate) fn take_held(&mut self) -> Bytes {
+        take(&mut self.held).freeze()
+    }
+}
+
+/// The last frame of a gRPC-Web body.
+pub(crate) fn trailer_frame(trailers: &HeaderMap) -> Bytes {
+    let lines = || {
+        // Some clients would take a space after the colon as part of the value.
+        let lines = trailers.iter();
+        lines.flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\r\n"])
+    };
+    let length: usize = lines().map(<[u8]>::len).sum();
+    let mut frame = BytesMut::with_capacity(PREFIX + length);
+    frame.put_u8(TRAILERS);
+    frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    lines().for_each(|part| frame.put_slice(part));
+    frame.freeze()
+}

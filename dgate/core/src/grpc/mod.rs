@@ -1,0 +1,111 @@
+//! What the gateway knows about gRPC and gRPC-Web: media types, statuses and the framing of messages.
+//!
+//! `reply` turns errors into statuses, and the layers `grpc_timeout` and `grpc_web` do the rest. The protocols are
+//! described in `doc/PROTOCOL-HTTP2.md` and `doc/PROTOCOL-WEB.md` of <https://github.com/grpc/grpc>.
+
+#[cfg(any(test, dgate_fuzz))]
+pub mod fuzz;
+mod messages;
+mod text;
+
+pub(crate) use messages::{Messages, trailer_frame};
+pub(crate) use text::{Decoder, Encoder};
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+
+/// The result of a call. It is in the trailers, or in the head of a response without a body.
+pub const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+/// The percent-encoded text for a status.
+pub const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// The variants of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Variant {
+    /// gRPC itself, which needs the trailers of HTTP/2 or HTTP/3.
+    Native,
+    /// gRPC-Web, whose trailers are the last frame of the body.
+    Web,
+    /// gRPC-Web in base64.
+    WebText,
+}
+
+impl Variant {
+    /// The variant of a request that is a call. Requests other than `POST` cost one comparison.
+    #[inline]
+    pub fn of_call<B>(req: &http::Request<B>) -> Option<Self> {
+        match *req.method() {
+            Method::POST => Self::of(req.headers()),
+            _ => None,
+        }
+    }
+
+    /// The variant that `Content-Type` names.
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
+        Self::of_type(headers.get(header::CONTENT_TYPE)?)
+    }
+
+    /// The variant of a `Content-Type`, or of the first choice of an `Accept`.
+    pub fn of_type(value: &HeaderValue) -> Option<Self> {
+        Self::parse(value).map(|(variant, _)| variant)
+    }
+
+    /// The variant, and the suffix that names the format of the messages, such as `+proto`.
+    pub(crate) fn parse(value: &HeaderValue) -> Option<(Self, &[u8])> {
+        let (start, rest) = value.as_bytes().split_at_checked(NATIVE.len())?;
+        if !start.eq_ignore_ascii_case(NATIVE.as_bytes()) {
+            return None;
+        }
+        let rest = rest.split(|b| b";, \t".contains(b)).next()?;
+        let plus = rest.iter().position(|b| *b == b'+');
+        let (name, suffix) = rest.split_at(plus.unwrap_or(rest.len()));
+        let variant = match name {
+            [] => Self::Native,
+            _ if name.eq_ignore_ascii_case(b"-web") => Self::Web,
+            _ if name.eq_ignore_ascii_case(b"-web-text") => Self::WebText,
+            _ => return None,
+        };
+        Some((variant, suffix))
+    }
+
+    /// Whether this is a form of gRPC-Web.
+    pub fn is_web(self) -> bool {
+        self != Self::Native
+    }
+
+    /// The media type of this variant with a suffix from [`Self::parse`].
+    pub(crate) fn media_type(self, suffix: &[u8]) -> HeaderValue {
+        let name = match self {
+            Self::Native => NATIVE,
+            Self::Web => "application/grpc-web",
+            Self::WebText => "application/grpc-web-text",
+        };
+        let whole = (!suffix.is_empty()).then(|| [name.as_bytes(), suffix].concat());
+        whole
+            .and_then(|whole| HeaderValue::try_from(whole).ok())
+            .unwrap_or(HeaderValue::from_static(name))
+    }
+}
+
+const NATIVE: &str = "application/grpc";
+
+/// Whether the `Content-Type` of a request or a response is gRPC or gRPC-Web.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    Variant::of(headers).is_some()
+}
+
+/// Whether these trailers have a status other than OK.
+pub(crate) fn has_failed(trailers: &HeaderMap) -> bool {
+    trailers.get(STATUS).is_some_and(|status| status != "0")
+}
+
+/// Marks the response of a service to a call. Its HTTP status is no error of the gateway.
+#[derive(Clone, Copy)]
+pub(crate) struct FromService;
+
+/// Marks a response that the stack of a service has made itself.
+#[derive(Clone, Copy)]
+pub(crate) struct Substitute;
+
+/// Marks a response that was translated to gRPC-Web. Its HTTP trailers are only for the metrics and the rollout guard.
+#[derive(Clone, Copy)]
+pub(crate) struct Translated;

@@ -1,0 +1,297 @@
+//! Translates gRPC-Web, which browsers can send, to gRPC and back.
+//!
+//! The messages are the same in both protocols. gRPC-Web has other media types, sends the trailers as the last frame of
+//! the body, and encodes the body in base64 if its type ends in `-text`.
+
+use crate::body::{Body, BoxError, BoxFuture, Request, Response};
+use crate::error::{Error, ErrorKind};
+use crate::exchange::Exchange;
+use crate::grpc::{self, Decoder, Encoder, Messages, Variant};
+use crate::pipeline::{Answer, Inner, Pipeline};
+use axum_core::response::IntoResponse;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, header};
+use http_body::{Body as _, Frame};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tower_layer::Layer;
+use tower_service::Service;
+
+/// Translates gRPC-Web requests for an inner service that speaks gRPC. Other requests pass unchanged.
+///
+/// ```
+/// use dgate_core::{Body, Pipeline, Request, layer::GrpcWebLayer};
+/// use tower::{ServiceExt, service_fn};
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), dgate_core::BoxError> {
+/// let server = service_fn(|req: Request| async move {
+///     assert_eq!(req.headers()["content-type"], "application/grpc+proto");
+///     let not_found = http::Response::builder().header("content-type", "application/grpc").header("grpc-status", 5);
+///     not_found.body(Body::empty())
+/// });
+/// let stack = Pipeline::builder().layer(GrpcWebLayer::new()).service(server);
+/// let call = http::Request::post("/shop.Orders/Get").header("content-type", "application/grpc-web+proto");
+/// let response = stack.oneshot(call.body(Body::from(vec![0; 5]))?).await?;
+/// assert_eq!(response.headers()["content-type"], "application/grpc-web+proto");
+/// # Ok(()) }
+/// ```
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GrpcWebLayer;
+
+impl GrpcWebLayer {
+    /// Creates the layer, which has no settings.
+    pub fn new() -> Self {
+        Self
+    }
+}
+
+impl<S> Layer<S> for GrpcWebLayer {
+    type Service = GrpcWeb<S>;
+    fn layer(&self, inner: S) -> GrpcWeb<S> {
+        GrpcWeb { inner }
+    }
+}
+
+/// The service of [`GrpcWebLayer`].
+#[derive(Clone, Debug)]
+pub struct GrpcWeb<S> {
+    inner: S,
+}
+
+impl<S: Inner> Service<Request> for GrpcWeb<S> {
+    type Response = Response;
+    type Error = BoxError;
+    type Future = BoxFuture<Result<Response, BoxError>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.inner.poll_ready(cx).map_err(Into::into)
+    }
+
+    fn call(&mut self, req: Request) -> Self::Future {
+        translate(req, |req| {
+            let answer = self.inner.call(req);
+            Box::pin(async move { Ok(answer.await.map_err(Into::into)?.into_response()) })
+        })
+    }
+}
+
+impl Answer for GrpcWeb<Pipeline> {
+    fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        translate(req, |req| self.inner.answer(req))
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        translate(req, |req| self.inner.answer_in(ctx, req))
+    }
+}
+
+fn translate(
+    mut req: Request,
+    inner: impl FnOnce(Request) -> BoxFuture<Result<Response, BoxError>>,
+) -> BoxFuture<Result<Response, BoxError>> {
+    let wanted = to_grpc(&mut req);
+    let answer = inner(req);
+    match wanted {
+        None => answer,
+        Some(wanted) => Box::pin(async move { Ok(wanted.response(answer.await?)?) }),
+    }
+}
+
+/// The form in which a client wants its response.
+struct Wanted {
+    variant: Variant,
+    media_type: HeaderValue,
+}
+
+/// Translates a request. `None` if it is not gRPC-Web.
+fn to_grpc(req: &mut Request) -> Option<Wanted> {
+    let sent = Variant::of_call(req).filter(|variant| variant.is_web())?;
+    let headers = req.headers_mut();
+    let sent_type = headers.get(header::CONTENT_TYPE)?.clone();
+    let (_, suffix) = Variant::parse(&sent_type)?;
+    let accepted = headers.remove(header::ACCEPT);
+    let accepted = accepted.as_ref().and_then(Variant::of_type);
+    let variant = accepted.filter(|variant| variant.is_web()).unwrap_or(sent);
+    // A compressed body could not be translated. gRPC has `grpc-accept-encoding`.
+    headers.remove(header::ACCEPT_ENCODING);
+    // Both fail only if the map is full.
+    let _ = headers.try_insert(header::CONTENT_TYPE, Variant::Native.media_type(suffix));
+    let _ = headers.try_insert(header::TE, HeaderValue::from_static("trailers"));
+    if sent == Variant::WebText && !req.body().is_end_stream() {
+        req.headers_mut().remove(header::CONTENT_LENGTH);
+        let body = std::mem::take(req.body_mut());
+        let decoder = Decoder::default();
+        *req.body_mut() = Body::new(Decoded { body, decoder });
+    }
+    Some(Wanted {
+        variant,
+        media_type: variant.media_type(suffix),
+    })
+}
+
+impl Wanted {
+    /// Translates a response. One that is not gRPC, such as the error page of a proxy, stays as it is.
+    fn response(self, mut response: Response) -> Result<Response, Error> {
+        let has_status = response.headers().contains_key(grpc::STATUS);
+        let is_empty = response.body().is_end_stream();
+        let is_grpc = Variant::of(response.headers()) == Some(Variant::Native)
+            && response.status().is_success();
+        if !(is_grpc || has_status && is_empty) {
+            return Ok(response);
+        }
+        let headers = response.headers_mut();
+        headers.remove(header::CONTENT_LENGTH);
+        headers.remove(header::TRAILER);
+        // Fails only if the map is full.
+        let _ = headers.try_insert(header::CONTENT_TYPE, self.media_type);
+        if is_empty {
+            // The status stays in the head. An empty frame with trailers would hide it from some clients.
+            return has_status.then_some(response).ok_or_else(no_status);
+        }
+        response.extensions_mut().insert(grpc::Translated);
+        Ok(response.map(|body| {
+            Body::new(Framed {
+                body,
+                messages: Messages::default(),
+                encoder: (self.variant == Variant::WebText).then(Encoder::default),
+                has_status,
+                has_ended: false,
+                last: None,
+            })
+        }))
+    }
+}
+
+fn no_status() -> Error {
+    Error::new(ErrorKind::UpstreamProtocol).with_cause("the response ended without grpc-status")
+}
+
+type Next = Option<Result<Frame<Bytes>, BoxError>>;
+
+/// A request body that arrives in base64.
+struct Decoded {
+    body: Body,
+    decoder: Decoder,
+}
+
+impl http_body::Body for Decoded {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+        let this = self.get_mut();
+        let invalid = || {
+            let detail = "the body of application/grpc-web-text must be base64 with padding";
+            BoxError::from(Error::new(ErrorKind::BadRequest).with_detail(detail))
+        };
+        loop {
+            let frame = match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
+                Some(frame) => frame.map_err(axum_core::Error::into_inner)?,
+                None => return Poll::Ready(this.decoder.is_incomplete().then(|| Err(invalid()))),
+            };
+            // The requests of gRPC have no trailers.
+            if let Some(text) = frame.data_ref() {
+                let data = this.decoder.push(text).ok_or_else(invalid)?;
+                if !data.is_empty() {
+                    return Poll::Ready(Some(Ok(Frame::data(data))));
+                }
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream() && !self.decoder.is_incomplete()
+    }
+}
+
+/// A response body with its trailers as the last frame.
+struct Framed {
+    body: Body,
+    messages: Messages,
+    encoder: Option<Encoder>,
+    /// Whether the head has a status, so that the trailers need none.
+    has_status: bool,
+    /// Whether `body` has ended.
+    has_ended: bool,
+    /// What follows the last data.
+    last: Next,
+}
+
+impl Framed {
+    /// Encodes data and all that the encoder has kept.
+    fn flush(&mut self, data: Bytes) -> Bytes {
+        match &mut self.encoder {
+            Some(encoder) => encoder.flush(&data),
+            None => data,
+        }
+    }
+
+    /// The last data, and what follows it.
+    fn end(&self, mut trailers: HeaderMap) -> (Bytes, Next) {
+        let fail = |error: Error| (Bytes::new(), Some(Err(error.into())));
+        let has_failed = grpc::has_failed(&trailers);
+        if self.messages.is_cut() || self.messages.is_incomplete() && !has_failed {
+            let cause = "the response ended in the middle of a message";
+            return fail(Error::new(ErrorKind::UpstreamProtocol).with_cause(cause));
+        }
+        if !trailers.contains_key(grpc::STATUS) {
+            return match self.has_status {
+                true => (Bytes::new(), None),
+                false => fail(no_status()),
+            };
+        }
+        let frame = grpc::trailer_frame(&trailers);
+        // The metrics and the rollout guard read a failure in the trailers of HTTP.
+        let failure = trailers.remove(grpc::STATUS).filter(|_| has_failed);
+        let failure = failure.map(|status| HeaderMap::from_iter([(grpc::STATUS, status)]));
+        (frame, failure.map(Frame::trailers).map(Ok))
+    }
+}
+
+impl http_body::Body for Framed {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+        let this = self.get_mut();
+        if this.has_ended {
+            return Poll::Ready(this.last.take());
+        }
+        let send = |data| Poll::Ready(Some(Ok(Frame::data(data))));
+        let (data, last) = loop {
+            let Poll::Ready(next) = Pin::new(&mut this.body).poll_frame(cx) else {
+                // Without padding, the end of a message would wait for the next message.
+                let rest = this.flush(Bytes::new());
+                return match rest.is_empty() {
+                    true => Poll::Pending,
+                    false => send(rest),
+                };
+            };
+            match next.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) => {
+                    let mut data = this.messages.push(data);
+                    if let Some(encoder) = &mut this.encoder {
+                        data = encoder.push(&data);
+                    }
+                    if !data.is_empty() {
+                        return send(data);
+                    }
+                }
+                Some(Ok(Err(frame))) => break this.end(frame.into_trailers().unwrap_or_default()),
+                Some(Err(error)) => break (Bytes::new(), Some(Err(error.into_inner()))),
+                None => break this.end(HeaderMap::new()),
+            }
+        };
+        this.has_ended = true;
+        let data = this.flush(data);
+        if data.is_empty() {
+            return Poll::Ready(last);
+        }
+        this.last = last;
+        send(data)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended && self.last.is_none()
+    }
+}

@@ -1,0 +1,205 @@
+//! Turns errors into the statuses of gRPC, whose clients do not read problem documents.
+//!
+//! This is the last step of a response, so everything else sees the HTTP status, or the error of the body.
+
+use crate::body::{Body, Response};
+use crate::error::ErrorKind;
+use crate::grpc::{self, Decoder, Encoder, Messages, Variant};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, StatusCode, Version, header};
+use http_body::Frame;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+/// What `grpc-message` encodes beside the bytes that are not ASCII.
+const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+
+/// The client of a call.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    variant: Variant,
+    /// Whether its version of HTTP always delivers trailers.
+    reads_trailers: bool,
+}
+
+impl Caller {
+    /// `None` if the request is no call.
+    #[inline]
+    pub(crate) fn of<B>(req: &http::Request<B>) -> Option<Self> {
+        Variant::of_call(req).map(|variant| Self {
+            variant,
+            reads_trailers: req.version() >= Version::HTTP_2,
+        })
+    }
+
+    /// Turns the head of an error response into one that ends the call. Headers such as those of CORS stay.
+    pub(crate) fn refuse<B>(self, response: &mut http::Response<B>, error: Option<ErrorKind>) {
+        let status = std::mem::replace(response.status_mut(), StatusCode::OK);
+        let title = error.map(ErrorKind::title).or(status.canonical_reason());
+        let headers = response.headers_mut();
+        headers.remove(header::CONTENT_LENGTH);
+        headers.remove(header::CONTENT_ENCODING);
+        // Fails only if the map is full.
+        let _ = headers.try_insert(header::CONTENT_TYPE, self.variant.media_type(b""));
+        add_status(headers, status, title.unwrap_or("The request has failed"));
+    }
+
+    /// Lets a body that fails end with a status.
+    pub(crate) fn end_with_status(self, response: &mut Response) {
+        let is_translated = response.extensions().get::<grpc::Translated>().is_some();
+        let headers = response.headers_mut();
+        let variant = match Variant::of(headers) {
+            _ if crate::content::is_encoded(headers) => return,
+            Some(Variant::Native) if self.reads_trailers => Variant::Native,
+            // A declared length has no room for a further frame.
+            Some(web) if web.is_web() && !headers.contains_key(header::CONTENT_LENGTH) => web,
+            _ => return,
+        };
+        headers.remove(header::CONTENT_LENGTH);
+        let body = std::mem::take(response.body_mut());
+        *response.body_mut() = Body::new(Ending {
+            body,
+            variant,
+            is_translated,
+            messages: Messages::default(),
+            decoder: Some(Decoder::default()),
+            has_ended: false,
+            trailers: None,
+        });
+    }
+}
+
+/// Whether the gateway, a plugin or a module has responded with an HTTP error.
+pub(crate) fn is_own_error(response: &Response) -> bool {
+    response.status().as_u16() >= 400 && response.extensions().get::<grpc::FromService>().is_none()
+}
+
+/// The gRPC status for an HTTP error.
+fn code(status: StatusCode) -> u16 {
+    match status.as_u16() {
+        401 => 16,             // UNAUTHENTICATED
+        403 => 7,              // PERMISSION_DENIED
+        404 | 405 | 501 => 12, // UNIMPLEMENTED
+        413 | 429 => 8,        // RESOURCE_EXHAUSTED
+        502 | 503 => 14,       // UNAVAILABLE
+        504 => 4,              // DEADLINE_EXCEEDED
+        400..=499 => 3,        // INVALID_ARGUMENT
+        _ => 13,               // INTERNAL
+    }
+}
+
+/// Adds `grpc-status` and `grpc-message`, unless a plugin or a module has set them.
+fn add_status(headers: &mut HeaderMap, status: StatusCode, title: &str) {
+    let message = HeaderValue::try_from(utf8_percent_encode(title, ENCODED).to_string());
+    let values = [
+        (grpc::STATUS, Some(HeaderValue::from(code(status)))),
+        (grpc::MESSAGE, message.ok()),
+    ];
+    for (name, value) in values {
+        if let Some(value) = value.filter(|_| !headers.contains_key(&name)) {
+            // Fails only if the map is full.
+            let _ = headers.try_insert(name, value);
+        }
+    }
+}
+
+/// A response body whose error becomes a status.
+struct Ending {
+    body: Body,
+    variant: Variant,
+    is_translated: bool,
+    messages: Messages,
+    /// Finds the ends of messages in text. `None` after invalid text.
+    decoder: Option<Decoder>,
+    /// Whether `body` has ended.
+    has_ended: bool,
+    /// The trailers, while the data before them is sent.
+    trailers: Option<HeaderMap>,
+}
+
+type Next = Option<Result<Frame<Bytes>, axum_core::Error>>;
+
+impl Ending {
+    /// The data that can be sent now. Text never waits: the layer `grpc_web` has already kept its messages whole.
+    fn pass(&mut self, data: Bytes) -> Bytes {
+        if self.variant != Variant::WebText {
+            return self.messages.push(data);
+        }
+        match self.decoder.as_mut().and_then(|text| text.push(&data)) {
+            Some(decoded) => _ = self.messages.follow(&decoded),
+            None => self.decoder = None,
+        }
+        data
+    }
+
+    /// Ends as the inner body does.
+    fn end(&mut self, trailers: Option<HeaderMap>) -> Next {
+        let held = self.messages.take_held();
+        let has_failed = trailers.as_ref().is_some_and(grpc::has_failed);
+        self.trailers = trailers.filter(|_| !self.is_translated);
+        // Half a message would hide the reason of a failure.
+        if held.is_empty() || has_failed {
+            return self.last();
+        }
+        Some(Ok(Frame::data(held)))
+    }
+
+    fn last(&mut self) -> Next {
+        self.trailers.take().map(Frame::trailers).map(Ok)
+    }
+
+    fn fail(&self, error: axum_core::Error) -> Next {
+        let kind = ErrorKind::of(&error).unwrap_or(ErrorKind::UpstreamReset);
+        let mut trailers = HeaderMap::new();
+        add_status(&mut trailers, kind.status(), kind.title());
+        let is_cut =
+            self.messages.is_cut() || self.decoder.as_ref().is_none_or(Decoder::is_incomplete);
+        let frame = match self.variant {
+            Variant::Native => Frame::trailers(trailers),
+            // The client would read the frame as a part of the message.
+            _ if is_cut => return Some(Err(error)),
+            _ if self.messages.has_trailers() => return None,
+            Variant::Web => Frame::data(grpc::trailer_frame(&trailers)),
+            Variant::WebText => {
+                Frame::data(Encoder::default().flush(&grpc::trailer_frame(&trailers)))
+            }
+        };
+        Some(Ok(frame))
+    }
+}
+
+impl http_body::Body for Ending {
+    type Data = Bytes;
+    type Error = axum_core::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+        let this = self.get_mut();
+        if this.has_ended {
+            return Poll::Ready(this.last());
+        }
+        let last = loop {
+            let next = ready!(Pin::new(&mut this.body).poll_frame(cx));
+            match next.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) => {
+                    let data = this.pass(data);
+                    if !data.is_empty() {
+                        return Poll::Ready(Some(Ok(Frame::data(data))));
+                    }
+                }
+                Some(Ok(Err(frame))) => break this.end(frame.into_trailers().ok()),
+                Some(Err(error)) => break this.fail(error),
+                None => break this.end(None),
+            }
+        };
+        this.has_ended = true;
+        Poll::Ready(last)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self.has_ended {
+            true => self.trailers.is_none(),
+            false => !self.messages.is_incomplete() && self.body.is_end_stream(),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The gateway's own errors as `grpc-status`, and plugins on routes for gRPC.
+
+use super::*;
+use dgate_tests::client::{ask, get, poll_until};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::ClosedPort;
+
+fn with_plugins(mut bundle: Value, plugins: Value) -> Value {
+    bundle["routes"][0]["plugins"] = plugins;
+    bundle
+}
+
+fn abort(abort: Value) -> Value {
+    json!([{"name": "fault-injection", "config": {"abort": abort}}])
+}
+
+#[tokio::test]
+async fn http_statuses_have_their_grpc_status() {
+    let down = ClosedPort::new();
+    let gateway = TestGateway::start(bundle(down.addr()));
+    for (status, code) in [
+        (400, 3),
+        (401, 16),
+        (403, 7),
+        (404, 12),
+        (405, 12),
+        (413, 8),
+        (422, 3),
+        (429, 8),
+        (500, 13),
+        (501, 12),
+        (502, 14),
+        (503, 14),
+        (504, 4),
+        (508, 13),
+    ] {
+        let plugins = abort(json!({"status": status}));
+        (gateway.apply(with_plugins(bundle(down.addr()), plugins))).await;
+        let mut reply = call(&gateway, NATIVE, &[]).reply().await;
+        assert_eq!(reply.status().await, code, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn errors_end_calls_in_the_variant_of_the_client() {
+    let down = ClosedPort::new();
+    let page = json!({"name": "error-pages", "config": {"pages": {"5xx": {"body": "<p>Sorry"}}}});
+    let json = json!({"errors": true, "add": {"json": {"/a": 1}}});
+    let transform = json!({"name": "response-transform", "config": json});
+    let mock = json!({"name": "mock", "config": {"status": 403, "body": "no"}});
+    let unreachable = "The upstream cannot be reached";
+    let rows = json!([
+        [{}, 14, unreachable],
+        [{"plugins": [page, transform, {"name": "compress"}]}, 14, unreachable],
+        [{"paths": ["/other"]}, 12, "No route matches this request"],
+        [{"methods": ["GET"]}, 12, "The method is not allowed on this path"],
+        [{"max_body": 4}, 8, "The request body is too large"],
+        [{"plugins": [{"name": "key-auth"}]}, 16, "The request is not authenticated"],
+        [{"plugins": [mock]}, 7, "Forbidden"],
+        [{"plugins": abort(json!({"status": 409, "grpc_status": 10}))}, 10, "The gateway has injected a fault"],
+    ]);
+    for row in rows.as_array().unwrap() {
+        let mut bundle = bundle(down.addr());
+        let route = bundle["routes"][0].as_object_mut().unwrap();
+        route.extend(row[0].as_object().unwrap().clone());
+        let gateway = TestGateway::start(bundle);
+        for client in clients() {
+            let encodings = [("accept-encoding", "gzip")];
+            let mut reply = call(&gateway, client, &encodings).reply().await;
+            assert_eq!(row[1], reply.status().await, "{row} {client:?}");
+            assert_eq!(row[2], reply.header("grpc-message"));
+            assert_eq!(reply.header("content-type"), client.0);
+            assert_eq!(reply.header("content-encoding"), "");
+            // The response of `mock` has only its own headers.
+            assert_eq!(reply.header("x-request-id").is_empty(), row[1] == 7);
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_calls_get_a_grpc_status() {
+    let plugins = abort(json!({"status": 409, "grpc_status": 10}));
+    let down = ClosedPort::new();
+    let gateway = TestGateway::start(with_plugins(bundle(down.addr()), plugins));
+    for (method, media_type, status) in [
+        ("POST", "Application/GRPC+json; charset=utf-8", 200),
+        ("POST", "application/grpc-web+proto, application/grpc", 200),
+        ("POST", "application/grpc-gateway", 409),
+        ("POST", "application/json", 409),
+        ("GET", GRPC, 409),
+    ] {
+        let head = format!("{method} / HTTP/1.1\r\nHost: a\r\nContent-Type: {media_type}\r\n\r\n");
+        let reply = ask(gateway.addr(), head).await;
+        assert_eq!(reply.status, status, "{media_type}");
+        assert_eq!(reply.header("grpc-status").is_some(), status == 200);
+    }
+}
+
+#[tokio::test]
+async fn a_head_that_is_too_large_is_an_invalid_argument() {
+    let down = ClosedPort::new();
+    let limits = json!({"proxy": {"limits": {"max_header_bytes": "8KiB"}}});
+    let gateway = TestGateway::configured(bundle(down.addr()), limits);
+    let large = "x".repeat(9000);
+    let mut reply = call(&gateway, NATIVE, &[("x-a", &large)]).reply().await;
+    assert_eq!(reply.status().await, 3);
+}
+
+#[tokio::test]
+async fn the_fallback_of_an_open_circuit_is_unavailable() {
+    let down = ClosedPort::new();
+    let mut bundle = bundle(down.addr());
+    let breaker = json!({"consecutive_failures": 1, "fallback": {"body": "later"}});
+    bundle["services"][0]["circuit_breaker"] = breaker;
+    let gateway = TestGateway::start(bundle);
+    for text in ["The upstream cannot be reached", "Service Unavailable"] {
+        let mut reply = call(&gateway, NATIVE, &[]).reply().await;
+        assert_eq!(reply.status().await, 14);
+        assert_eq!(reply.header("grpc-message"), text);
+    }
+}
+
+#[tokio::test]
+async fn http_errors_of_the_upstream_pass_unchanged() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in clients() {
+        let call = call(&gateway, client, &[]);
+        let mut served = server.next().await;
+        served.respond(503, &[("content-type", "text/html")], false);
+        served.stream().send_data("<p>".into(), true).unwrap();
+        let mut reply = call.reply().await;
+        while reply.more().await.unwrap() {}
+        assert_eq!(reply.head.status, 503);
+        assert_eq!(reply.raw, b"<p>");
+    }
+}
+
+#[tokio::test]
+async fn error_handlers_see_the_http_status() {
+    let mut server = Server::start().await;
+    let mut bundle = server.bundle();
+    let source = "export const errorHandler = (ctx, error) =>
+        new Response('{}', { status: 429, headers: { 'x-seen': String(error.status) } });";
+    bundle["modules"] = json!([{"name": "m", "source": source}]);
+    bundle["routes"][0]["modules"] = json!(["m"]);
+    let gateway = TestGateway::start(bundle);
+    // The first call loads the module, which takes some of its time.
+    poll_until(DEADLINE, "the handler sees the timeout", async || {
+        let call = call(&gateway, NATIVE, &[("grpc-timeout", "100m")]);
+        let mut reply = call.reply().await;
+        reply.status().await == 8 && reply.header("x-seen") == "504"
+    })
+    .await;
+    server.next().await.cancelled().await;
+}
+
+#[tokio::test]
+async fn logs_and_metrics_have_the_http_status_and_the_error() {
+    let mut server = Server::start().await;
+    let mut resources = server.bundle();
+    let locked = json!({"name": "locked", "paths": ["/**"], "headers": {"x-locked": "1"},
+        "service": "svc", "plugins": [{"name": "key-auth"}]});
+    resources["routes"].as_array_mut().unwrap().push(locked);
+    let log = json!({"format": "json", "access": true});
+    let process = Process::start(json!({"resources": resources, "log": log}));
+    let record = |id: &str| {
+        let is_access =
+            |record: &Value| record["exchange.id"] == id && record["latency_ms"].is_number();
+        let output = process.output();
+        let mut records = output
+            .lines()
+            .filter_map(|line| serde_json::from_str(line).ok());
+        records.find(is_access)
+    };
+    for (id, client, status, kind) in [
+        ("locked", NATIVE, 401, json!("unauthorized")),
+        ("dies", NATIVE, 200, json!("upstream_reset")),
+        ("fine", NATIVE, 200, Value::Null),
+        ("web-fine", BROWSERS[0], 200, Value::Null),
+        ("web-fails", BROWSERS[1], 200, Value::Null),
+    ] {
+        let locked = if id == "locked" { "1" } else { "0" };
+        let pairs = [
+            ("x-request-id", id),
+            ("x-locked", locked),
+            ("grpc-timeout", "1H"),
+        ];
+        let call = send(process.addr(), client, &pairs, message("ping").into());
+        if id == "locked" {
+            call.reply().await.end().await;
+        } else {
+            let mut served = server.next().await;
+            served.send(message("a"));
+            let mut reply = call.reply().await;
+            reply.expect("a").await;
+            match id {
+                "dies" => served.stream().send_reset(h2::Reason::INTERNAL_ERROR),
+                "web-fails" => served.end(&[("grpc-status", "13")]),
+                _ => served.end(&[("grpc-status", "0")]),
+            }
+            reply.end().await;
+        }
+        poll_until(DEADLINE, id, async || record(id).is_some()).await;
+        let record = record(id).unwrap();
+        assert_eq!(
+            (&record["status"], &record["error.kind"]),
+            (&json!(status), &kind),
+            "{record}"
+        );
+    }
+    // The upstream that died, and the status in the frame of gRPC-Web.
+    let figures = get(process.admin_addr(), "/api/v1/stats/figures")
+        .await
+        .json();
+    let failing = &figures["failing"]["items"][0];
+    assert_eq!(failing["route"], "all", "{figures}");
+    assert_eq!(failing["figures"]["errors"], 2, "{figures}");
+    let metrics = get(process.admin_addr(), "/metrics").await.text();
+    let counts = |line: &str| line.starts_with("dgate_requests_total") && line.contains("locked");
+    let line = metrics
+        .lines()
+        .find(|line| counts(line) && !line.ends_with(" 0"));
+    assert!(line.is_some_and(|line| line.contains("\"4")), "{metrics}");
+}
+
+#[tokio::test]
+async fn plugins_for_json_leave_messages_in_json_alone() {
+    let mut server = Server::start().await;
+    let json = json!({"add": {"json": {"/a": 1}}});
+    let plugins = json!([
+        {"name": "request-transform", "config": json},
+        {"name": "response-transform", "config": json},
+        {"name": "compress"},
+    ]);
+    let gateway = TestGateway::start(with_plugins(server.bundle(), plugins));
+    let long = format!("[{}0]", "0,".repeat(2000));
+    for media_type in ["application/grpc+json", "application/grpc-web+json"] {
+        let client = (media_type, Version::HTTP_2);
+        let call = call(&gateway, client, &[("accept-encoding", "gzip")]);
+        let mut served = server.next().await;
+        assert_eq!(served.read_all().await, message("ping"));
+        served.respond(200, &[("content-type", "application/grpc+json")], false);
+        served.send(message(&long));
+        let mut reply = call.reply().await;
+        reply.expect(&long).await;
+        served.end(&[("grpc-status", "0")]);
+        assert_eq!(reply.status().await, 0);
+    }
+}

@@ -1,0 +1,152 @@
+//! Calls that end early: the upstream dies, or a limit is reached.
+
+use super::*;
+
+#[tokio::test]
+async fn a_stream_whose_upstream_dies_ends_with_unavailable() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    let second = message("second");
+    for client in clients() {
+        // Between two messages, in a prefix, and in a payload.
+        for (sent, resets) in [(0, false), (0, true), (3, false), (8, false), (8, true)] {
+            let call = call(&gateway, client, &[]);
+            let mut served = server.next().await;
+            served.read_all().await;
+            served.send([&message("first")[..], &second[..sent]].concat());
+            let mut reply = call.reply().await;
+            reply.expect("first").await;
+            match resets {
+                true => served.stream().send_reset(h2::Reason::NO_ERROR),
+                false => served.connection.abort(),
+            }
+            let trailers = reply.end().await;
+            assert_eq!(trailers["grpc-status"], "14", "{client:?} {sent}");
+            assert_eq!(
+                trailers["grpc-message"],
+                "The upstream closed the connection"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn half_a_message_does_not_hide_the_status_of_the_upstream() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in clients() {
+        let call = call(&gateway, client, &[]);
+        let mut served = server.next().await;
+        served.send(&message("first")[..7]);
+        served.end(&[("grpc-status", "10")]);
+        assert_eq!(call.reply().await.status().await, 10);
+    }
+}
+
+#[tokio::test]
+async fn long_messages_stream_and_never_look_complete() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    let long = message(vec![7; 2 << 20]);
+    for client in clients() {
+        let call = call(&gateway, client, &[]);
+        let mut served = server.next().await;
+        served.read_all().await;
+        served.send(&long[..100]);
+        let mut reply = call.reply().await;
+        while reply.unread().len() < 100 {
+            reply.more().await.unwrap();
+        }
+        served.stream().send_reset(h2::Reason::INTERNAL_ERROR);
+        let last = reply.more().await;
+        match client {
+            NATIVE => assert_eq!(reply.trailers.unwrap()["grpc-status"], "14"),
+            _ => assert!(last.is_err(), "{client:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn calls_end_at_their_timeout() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in [NATIVE, BROWSERS[2]] {
+        for has_head in [false, true] {
+            let call = call(&gateway, client, &[("grpc-timeout", "500m")]);
+            let mut served = server.next().await;
+            assert_eq!(served.head.headers["grpc-timeout"], "500m");
+            if has_head {
+                served.send(&message("first")[..7]);
+            }
+            assert_eq!(call.reply().await.status().await, 4);
+            served.cancelled().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_time_in_plugins_counts_and_pages_can_read_the_timeout() {
+    let server = Server::start().await;
+    let mut bundle = server.bundle();
+    bundle["routes"][0]["plugins"] = json!([
+        {"name": "fault-injection", "config": {"delay": {"duration": "10m"}}},
+        {"name": "cors", "config": {"allow_origins": ["*"]}},
+    ]);
+    let gateway = TestGateway::start(bundle);
+    for timeout in ["0n", "1000000n", "1000u", "00000001m"] {
+        let pairs = [("grpc-timeout", timeout), ("origin", "https://app.test")];
+        let mut reply = call(&gateway, BROWSERS[0], &pairs).reply().await;
+        assert_eq!(reply.status().await, 4);
+        assert_eq!(reply.header("access-control-allow-origin"), "*");
+    }
+}
+
+#[tokio::test]
+async fn long_and_invalid_timeouts_end_nothing() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for timeout in [
+        "99999999H",
+        "99999999999999999999S",
+        "1M",
+        "-1S",
+        "0",
+        "m",
+        "0s",
+        "",
+    ] {
+        let call = call(&gateway, NATIVE, &[("grpc-timeout", timeout)]);
+        let mut served = server.next().await;
+        served.end(&[("grpc-status", "0")]);
+        assert_eq!(call.reply().await.status().await, 0, "{timeout}");
+    }
+}
+
+#[tokio::test]
+async fn a_silent_stream_ends_at_the_idle_timeout() {
+    let mut server = Server::start().await;
+    let mut bundle = server.bundle();
+    bundle["services"][0]["timeouts"] = json!({"idle": "100ms"});
+    let gateway = TestGateway::start(bundle);
+    let call = call(&gateway, NATIVE, &[]);
+    let mut served = server.next().await;
+    served.stream();
+    assert_eq!(call.reply().await.status().await, 4);
+}
+
+#[tokio::test]
+async fn an_upload_above_the_limit_is_no_failure_of_the_upstream() {
+    let mut server = Server::start().await;
+    let mut bundle = server.bundle();
+    bundle["routes"][0]["max_body"] = 100.into();
+    let gateway = TestGateway::start(bundle);
+    let (parts, body) = upload();
+    parts.send(message("ping")).unwrap();
+    let call = send(gateway.addr(), NATIVE, &[], body);
+    let mut served = server.next().await;
+    served.send(message("pong"));
+    let mut reply = call.reply().await;
+    reply.expect("pong").await;
+    parts.send(message([0; 100])).unwrap();
+    assert_eq!(reply.status().await, 8);
+}

@@ -1,0 +1,282 @@
+//! The translation of gRPC-Web.
+
+use super::*;
+use dgate_core::Upstream;
+use dgate_tests::upstream::ClosedPort;
+
+#[tokio::test]
+async fn calls_become_grpc_and_stream_back() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in BROWSERS {
+        let pairs = [("x-mine", "m"), ("accept-encoding", "gzip")];
+        let call = call(&gateway, client, &pairs);
+        let mut served = server.next().await;
+        let sent = served.head.headers.clone();
+        assert_eq!(
+            [&sent["content-type"], &sent["te"], &sent["x-mine"]],
+            [GRPC, "trailers", "m"]
+        );
+        assert!(!sent.contains_key("accept-encoding"));
+        assert!(
+            sent.get("content-length")
+                .is_none_or(|length| length == "9")
+        );
+        assert_eq!(served.read_all().await, message("ping"));
+        served.respond(200, &[("content-type", GRPC), ("x-first", "f")], false);
+        let mut reply = call.reply().await;
+        assert_eq!(
+            [reply.header("content-type"), reply.header("x-first")],
+            [client.0, "f"]
+        );
+        // Each message arrives before the next is sent, whatever its length leaves over in base64.
+        for payload in ["", "a", "ab", "abc", &"long".repeat(10_000)] {
+            served.send(message(payload));
+            reply.expect(payload).await;
+        }
+        let trailers = [
+            ("grpc-status", "9"),
+            ("grpc-message", "not now: %C3%BC"),
+            ("x-twice", "1"),
+            ("x-twice", "2"),
+            ("x-blob-bin", "AP8"),
+        ];
+        served.end(&trailers);
+        assert_eq!(reply.end().await, headers(&trailers));
+    }
+}
+
+#[tokio::test]
+async fn the_response_has_the_format_and_the_encoding_of_the_client() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for (sent, accept, forwarded, received) in [
+        ("application/grpc-web+proto", "*/*", "+proto", "-web+proto"),
+        (
+            "application/grpc-web+json; a=b",
+            "*/*",
+            "+json",
+            "-web+json",
+        ),
+        (
+            "application/grpc-web-text+proto",
+            "*/*",
+            "+proto",
+            "-web-text+proto",
+        ),
+        (
+            "application/grpc-web+proto, application/grpc",
+            "*/*",
+            "+proto",
+            "-web+proto",
+        ),
+        (WEB, TEXT, "", "-web-text"),
+        (TEXT, WEB, "", "-web"),
+        (GRPC, TEXT, "", ""),
+    ] {
+        let call = call(&gateway, (sent, Version::HTTP_2), &[("accept", accept)]);
+        let mut served = server.next().await;
+        assert_eq!(
+            served.head.headers["content-type"],
+            format!("{GRPC}{forwarded}")
+        );
+        served.end(&[("grpc-status", "0")]);
+        let mut reply = call.reply().await;
+        assert_eq!(reply.header("content-type"), format!("{GRPC}{received}"));
+        assert_eq!(reply.status().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_status_in_the_head_gets_no_frame() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    let head = [("grpc-status", "5"), ("content-type", GRPC)];
+    for client in BROWSERS {
+        for (pairs, ends) in [(&head[..], true), (&head[..1], true), (&head[..], false)] {
+            let call = call(&gateway, client, &[]);
+            let mut served = server.next().await;
+            served.respond(200, pairs, ends);
+            if !ends {
+                served.stream().send_data(Bytes::new(), true).unwrap();
+            }
+            let mut reply = call.reply().await;
+            assert_eq!(reply.status().await, 5);
+            assert_eq!(reply.header("content-type"), client.0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_length_of_the_upstream_does_not_cut_off_the_trailers() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in BROWSERS {
+        for length in ["0", "6"] {
+            let call = call(&gateway, client, &[]);
+            let mut served = server.next().await;
+            served.respond(
+                200,
+                &[("content-type", GRPC), ("content-length", length)],
+                false,
+            );
+            let mut reply = call.reply().await;
+            if length == "6" {
+                served.send(message("a"));
+                reply.expect("a").await;
+            }
+            served.end(&[("grpc-status", "7")]);
+            assert_eq!(reply.status().await, 7);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_response_without_a_status_is_a_failure() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in BROWSERS {
+        for has_body in [false, true] {
+            let call = call(&gateway, client, &[]);
+            let mut served = server.next().await;
+            served.respond(200, &[("content-type", GRPC)], !has_body);
+            if has_body {
+                served
+                    .stream()
+                    .send_data(message("a").into(), true)
+                    .unwrap();
+            }
+            let mut reply = call.reply().await;
+            if has_body {
+                reply.expect("a").await;
+            }
+            assert_eq!(reply.status().await, 14);
+        }
+    }
+}
+
+#[tokio::test]
+async fn text_is_decoded_however_it_is_cut_and_padded() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    let messages = ["abc", "ab", "a"].map(message);
+    let text = messages.each_ref().map(|one| BASE64_STANDARD.encode(one));
+    let text = text.concat() + "\r\n";
+    for size in [1, 2, 3, 5, 7, 100] {
+        let (parts, body) = upload();
+        for part in text.as_bytes().chunks(size) {
+            parts.send(part.to_vec()).unwrap();
+        }
+        drop(parts);
+        let call = send(gateway.addr(), BROWSERS[3], &[], body);
+        let mut served = server.next().await;
+        assert_eq!(served.read_all().await, messages.concat());
+        served.end(&[("grpc-status", "0")]);
+        assert_eq!(call.reply().await.status().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn invalid_text_is_an_invalid_argument() {
+    let server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    for client in [BROWSERS[2], BROWSERS[3]] {
+        for text in ["****", "AAAAAAA", "A===", "AA=A"] {
+            let call = send(gateway.addr(), client, &[], text.into());
+            assert_eq!(call.reply().await.status().await, 3, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_arrives_at_once_has_padding_only_at_its_end() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(server.bundle());
+    let call = call(&gateway, BROWSERS[2], &[]);
+    let mut served = server.next().await;
+    served.send(message("abc"));
+    served.end(&[("grpc-status", "0")]);
+    let mut reply = call.reply().await;
+    while reply.more().await.unwrap() {}
+    let body = BASE64_STANDARD.decode(reply.raw).unwrap();
+    assert_eq!(body, b"\0\0\0\0\x03abc\x80\0\0\0\x0fgrpc-status:0\r\n");
+}
+
+#[tokio::test]
+async fn other_services_get_grpc_web_unchanged_and_their_streams_end_with_a_status() {
+    let mut server = Server::start().await;
+    let gateway = TestGateway::start(proxy_to(format!("h2c://{}", server.addr)));
+    for client in BROWSERS {
+        let encode = |data: Vec<u8>| match client.0 {
+            TEXT => BASE64_STANDARD.encode(data).into_bytes(),
+            _ => data,
+        };
+        let call = call(&gateway, client, &[]);
+        let mut served = server.next().await;
+        assert_eq!(served.head.headers["content-type"], client.0);
+        assert_eq!(served.read_all().await, encode(message("ping")));
+        served.respond(200, &[("content-type", client.0)], false);
+        served.send(encode(message("ab")));
+        let mut reply = call.reply().await;
+        reply.expect("ab").await;
+        served.stream().send_reset(h2::Reason::INTERNAL_ERROR);
+        assert_eq!(reply.status().await, 14);
+    }
+}
+
+#[tokio::test]
+async fn cors_exposes_the_status_also_for_errors_of_the_gateway() {
+    let down = ClosedPort::new();
+    let names = "grpc-status,grpc-message,grpc-status-details-bin";
+    for (path, listed, code) in [("/**", json!([]), 14), ("/other", json!(["x-a"]), 12)] {
+        let mut bundle = bundle(down.addr());
+        let config = json!({"allow_origins": ["https://app.test"], "expose_headers": listed});
+        bundle["namespaces"][0]["plugins"] = json!([{"name": "cors", "config": config}]);
+        bundle["routes"][0]["paths"] = json!([path]);
+        let gateway = TestGateway::start(bundle);
+        for (client, origin, is_exposed) in [
+            (BROWSERS[0], "https://app.test", true),
+            (BROWSERS[3], "https://app.test", true),
+            (BROWSERS[0], "https://other.test", false),
+            (NATIVE, "https://app.test", false),
+        ] {
+            let mut reply = call(&gateway, client, &[("origin", origin)]).reply().await;
+            assert_eq!(reply.status().await, code);
+            let exposed = reply.header("access-control-expose-headers");
+            assert_eq!(exposed.ends_with(names), is_exposed, "{exposed}");
+            assert!(!is_exposed || exposed.starts_with("x-a,") == (code == 12));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_without_http2_is_refused() {
+    let gateway = TestGateway::start(proxy_to("http://127.0.0.1:1"));
+    for (url, protocol, status) in [
+        ("http://127.0.0.1:1", "auto", 422),
+        ("https://127.0.0.1:1", "http1", 422),
+        ("http://127.0.0.1:1", "h2c", 200),
+        ("https://127.0.0.1:1", "auto", 200),
+    ] {
+        let service = json!({"urls": [url], "protocol": protocol, "grpc_web": true});
+        let path = "/api/v1/service/default/svc";
+        let reply = gateway.admin("PUT", path, Some(service)).await;
+        assert_eq!(reply.status, status, "{}", reply.text());
+        let advice = "`grpc_web` needs a service that speaks HTTP/2";
+        assert_eq!(reply.text().contains(advice), status == 422);
+    }
+}
+
+#[tokio::test]
+async fn upstreams_of_programs_translate_too() {
+    let mut server = Server::start().await;
+    let upstream = Upstream::builder().endpoint(format!("h2c://{}", server.addr));
+    let upstream = upstream.grpc_web(true).build().unwrap().pipeline();
+    let request = Request::post("/shop.Orders/List").header("content-type", WEB);
+    let answer = tokio::spawn(upstream.answer(request.body(message("ping").into()).unwrap()));
+    let mut served = server.next().await;
+    served.end(&[("grpc-status", "0")]);
+    let body = soon(answer).await.unwrap().unwrap().into_body();
+    let body = body.collect().await.unwrap().to_bytes();
+    assert_eq!(body, &b"\x80\0\0\0\x0fgrpc-status:0\r\n"[..]);
+}
