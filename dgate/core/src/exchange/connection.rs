@@ -2,8 +2,10 @@
 //!
 //! A listener implements [`Link`] and sets [`Client::connection`](super::Client::connection).
 
+use super::interim;
 use http::{HeaderMap, StatusCode, Version};
 use std::any::Any;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// A client connection, implemented by its listener.
@@ -15,6 +17,11 @@ pub trait Link: Send + Sync + 'static {
     /// Whether the client has closed its sending side.
     fn has_ended(&self) -> bool {
         false
+    }
+    /// The address to which the client has connected.
+    #[doc(hidden)]
+    fn destination(&self) -> Option<SocketAddr> {
+        None
     }
     /// Records that the upstream has the current request. Called only if the response takes a while.
     #[doc(hidden)]
@@ -31,6 +38,8 @@ pub trait Link: Send + Sync + 'static {
 pub struct Connection {
     link: Weak<dyn Link>,
     version: Version,
+    /// The stream of the request, from HTTP/2 on.
+    stream: u32,
     owns: bool,
 }
 
@@ -46,6 +55,7 @@ impl Connection {
             owns: link.belongings().0.get().is_some(),
             link: weak,
             version,
+            stream: interim::running_stream(),
         }
     }
 
@@ -60,14 +70,19 @@ impl Connection {
         self.owns
     }
 
-    /// Whether the client can get interim responses: HTTP/1.0 has none (RFC 9110 §15.2), and hyper sends none over HTTP/2.
+    /// Whether the client can get interim responses: HTTP/1.0 has none (RFC 9110 §15.2).
     pub(crate) fn takes_interim(&self) -> bool {
-        self.version == Version::HTTP_11
+        self.version >= Version::HTTP_11
     }
 
     /// Whether the client has closed its sending side.
     pub(crate) fn has_ended(&self) -> bool {
         self.link.upgrade().is_some_and(|link| link.has_ended())
+    }
+
+    /// The address to which the client has connected, while the connection is open.
+    pub(crate) fn destination(&self) -> Option<SocketAddr> {
+        self.link.upgrade()?.destination()
     }
 
     /// Tells the listener that the upstream has the current request.
@@ -82,8 +97,12 @@ impl Connection {
         self.link.upgrade()?.delay_shutdown()
     }
 
-    /// Sends an interim response to the client, if possible.
+    /// Sends an interim response to the client, if possible. Streams of HTTP/2 and HTTP/3 get only 103.
     pub(crate) fn inform(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        if self.version >= Version::HTTP_2 {
+            let address = (self.link.as_ptr().addr(), self.stream);
+            return status == StatusCode::EARLY_HINTS && interim::queue(address, headers);
+        }
         self.takes_interim()
             && (self.link.upgrade()).is_some_and(|link| link.inform(status, headers))
     }

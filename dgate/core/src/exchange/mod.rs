@@ -8,6 +8,7 @@ mod address;
 mod client;
 mod connection;
 mod id;
+mod interim;
 mod notes;
 mod observer;
 mod recording;
@@ -19,6 +20,8 @@ pub use client::{Client, ClientCert, ClientTls};
 pub use connection::{Belongings, Connection, Link};
 pub use id::random_id;
 pub(crate) use id::{random_u128, write_hex};
+#[doc(hidden)]
+pub use interim::EarlyHints;
 pub(crate) use notes::{Destination, LastAttempt};
 pub use observer::Observer;
 #[doc(hidden)]
@@ -124,6 +127,9 @@ pub struct RouteInfo {
     pub service_tags: Vec<String>,
     /// URLs of the service, as configured.
     pub service_urls: Vec<String>,
+    /// The name of the service's sticky cookie, which its endpoints do not get.
+    #[doc(hidden)]
+    pub sticky_cookie: Option<String>,
     /// The route's own `max_body` in bytes, if it has one. `u64::MAX` stands for `none`.
     pub max_body: Option<u64>,
     /// The counters of the route.

@@ -5,6 +5,7 @@
 
 use crate::body::Request;
 use crate::exchange::{Exchange, Extractors};
+use http::{Method, Version};
 use std::cell::Cell;
 
 thread_local! {
@@ -58,5 +59,9 @@ fn extractors(ctx: &Exchange) -> Option<&dyn Extractors> {
 pub(super) fn offer_upgrade(req: &mut Request) {
     if let Some(upgrade) = Exchange::of(req).and_then(Exchange::pending_upgrade) {
         req.extensions_mut().insert(upgrade);
+        // A WebSocket over HTTP/2 has the handshake of HTTP/1.1 here, and axum chooses the handshake by the version.
+        if req.version() > Version::HTTP_11 && req.method() == Method::GET {
+            *req.version_mut() = Version::HTTP_11;
+        }
     }
 }

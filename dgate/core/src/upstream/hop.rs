@@ -17,6 +17,7 @@ pub struct Via {
     pub(super) name: HeaderValue,
     h1: HeaderValue,
     h2: HeaderValue,
+    h3: HeaderValue,
 }
 
 impl Via {
@@ -30,6 +31,7 @@ impl Via {
             name: name.parse().ok()?,
             h1: format!("1.1 {name}").parse().ok()?,
             h2: format!("2.0 {name}").parse().ok()?,
+            h3: format!("3.0 {name}").parse().ok()?,
         })
     }
 
@@ -43,10 +45,10 @@ impl Via {
     }
 
     pub(super) fn value(&self, version: Version) -> &HeaderValue {
-        if version == Version::HTTP_2 {
-            &self.h2
-        } else {
-            &self.h1
+        match version {
+            Version::HTTP_2 => &self.h2,
+            Version::HTTP_3 => &self.h3,
+            _ => &self.h1,
         }
     }
 

@@ -5,7 +5,7 @@ use crate::body::{Body, Request};
 use crate::error::{Error, ErrorKind};
 use crate::target::Target;
 use crate::upstream::hop::join_cookies;
-use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, UPGRADE};
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
@@ -46,8 +46,7 @@ impl Outgoing {
 
     /// gRPC needs HTTP/2.
     pub(super) fn is_grpc(&self) -> bool {
-        let content_type = self.headers.get(CONTENT_TYPE);
-        content_type.is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"))
+        crate::grpc::is_grpc(&self.headers)
     }
 
     pub(crate) fn join_cookies(&mut self) {

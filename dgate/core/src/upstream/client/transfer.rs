@@ -7,6 +7,7 @@ use crate::exchange::Connection;
 use crate::upstream::hop::{self, Via};
 use bytes::Bytes;
 use http::StatusCode;
+use http::header::CONTENT_LENGTH;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -73,6 +74,8 @@ impl Transfer<'_> {
             )
             && hop::response(&mut response, self.via).is_ok()
         {
+            // HTTP/2 clients treat it as an error (RFC 9110 §8.6).
+            response.headers_mut().remove(CONTENT_LENGTH);
             client.inform(status, response.headers());
         }
     }

@@ -58,7 +58,9 @@ pub(in crate::upstream::client) async fn send(
         _awaited: None,
     };
     let mut again = false;
-    let hearer = transfer.client.filter(|client| client.takes_interim());
+    let hearer = transfer
+        .client
+        .filter(|client| !is_grpc && client.takes_interim());
     let answered = poll_fn(|cx| {
         if hearer.is_some() {
             while let Poll::Ready(Some(Ok(interim))) = answer.poll_informational(cx) {

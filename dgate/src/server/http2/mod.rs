@@ -6,22 +6,29 @@
 //! A stream ends when the client leaves its response unread for `idle_timeout`. It would otherwise hold an upstream
 //! connection and a place in `max_inflight`.
 
+mod handshake;
+mod socket;
+mod upgrade;
+mod websocket;
+
+pub(crate) use handshake::WebSocketHandshake;
+
 use super::call::Calls;
-use super::date;
 use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, InFlight};
 use super::report;
 use super::resets::Resets;
+use super::streams::{ARRIVAL, LOCAL_RESETS, max_header_list, settle};
 use super::upload::Upload;
 use super::upload::window::{SIZES, Windows};
 use bytes::Bytes;
+use dgate_core::exchange::EarlyHints;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS, Tolerant};
-use h2::server::{Builder, Connection, Handshake, SendResponse};
+use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream, SendStream};
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HeaderName, TE, TRANSFER_ENCODING, UPGRADE,
-};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::header::{CONTENT_LENGTH, EXPECT};
+use http::response::Parts;
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -34,13 +41,8 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 /// The range for the number of streams that a client may cancel before they are accepted. More of them are a flood, and
 /// get GOAWAY (CVE-2023-44487). Within it, a client may cancel all its streams at once, as a browser does.
 const PENDING_RESETS: (usize, usize) = (128, 1024);
-/// Maximum number of streams with a protocol error of the client, before GOAWAY (RUSTSEC-2024-0003). Cancelled and
-/// rejected requests do not count.
-const LOCAL_RESETS: usize = 1024;
 /// How much of a response waits for the socket, within the client's windows. It keeps a fast connection busy.
 const SEND_BUFFER: usize = 400 * 1024;
-/// Space for some hundred cookies on separate lines. Every line counts 32 bytes more than its text (RFC 9113 §6.5.2).
-const CRUMBS: usize = 16 * 1024;
 /// Maximum size of a received frame. Some clients, such as httpx, copy the rest of an upload for each frame.
 const FRAME: u32 = 1024 * 1024;
 /// With [`FRAME`], h2 accepts a head in at most 7 frames, and browsers send heads in frames of 16 KiB. A higher limit
@@ -48,18 +50,6 @@ const FRAME: u32 = 1024 * 1024;
 const HEAD_WITH_LARGE_FRAMES: usize = 7 * 16 * 1024;
 /// Maximum size of a write. The stream then waits for the client, which shows whether the client reads.
 const PIECE: usize = 16 * 1024;
-/// How long a handler runs after its client has closed the connection, so that a complete request reaches the upstream.
-const ARRIVAL: Duration = Duration::from_secs(3);
-
-/// The headers of HTTP/1.1 connections.
-static HOP: [HeaderName; 6] = [
-    CONNECTION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    TRANSFER_ENCODING,
-    UPGRADE,
-    TE,
-];
 
 /// An HTTP/2 connection.
 pub(super) struct Http2<S, H> {
@@ -69,10 +59,14 @@ pub(super) struct Http2<S, H> {
     idle: Option<Duration>,
     leaving: bool,
     windows: Option<Windows>,
+    /// Each WebSocket has a reference.
+    sockets: Option<Arc<()>>,
+    /// The number of WebSockets at which the connection takes no further requests.
+    max_sockets: u32,
 }
 
 enum State<S> {
-    Greeting(Handshake<Tolerant<Resets<S>>, Bytes>),
+    Greeting(h2::server::Handshake<Tolerant<Resets<S>>, Bytes>),
     Open(Connection<Tolerant<Resets<S>>, Bytes>),
 }
 
@@ -82,8 +76,7 @@ where
     H: Handler,
 {
     pub(super) fn new(stream: S, calls: Calls<H>, limits: &ConnLimits) -> Self {
-        // h2 counts 32 bytes per header beside the text (RFC 9113 §6.5.2)
-        let list = limits.max_header_bytes + limits.max_uri + 32 * limits.max_headers + CRUMBS;
+        let list = max_header_list(limits);
         let streams = calls.handler.max_http2_streams();
         let cancelled = (streams as usize).clamp(PENDING_RESETS.0, PENDING_RESETS.1);
         // Two settings keep h2's values. A header table of 4 KiB is what all clients expect. Small unread frames may
@@ -112,6 +105,8 @@ where
             idle: limits.idle_timeout,
             leaving: false,
             windows: None,
+            sockets: None,
+            max_sockets: streams - streams / 4,
         }
     }
 
@@ -162,6 +157,9 @@ where
         if let Poll::Ready(Ok(_)) = reply.poll_reset(&mut Context::from_waker(Waker::noop())) {
             return;
         }
+        if websocket::is_handshake(&request) {
+            return self.begin_websocket(request, reply);
+        }
         let info = &self.calls.info;
         // Counted before the handler runs, so that the stream is also closed if the handler panics.
         let running = InFlight::begin(info, false);
@@ -175,13 +173,15 @@ where
         let request = request.map(|body| Upload::of_stream(body, length, meter, &running));
         let mut stream = Stream {
             reply,
+            hints: EarlyHints::new(id),
             awaited,
             bare: request.method() == Method::HEAD,
             unread: Unread::new(self.idle, info.clone()),
         };
-        let call = self.calls.handler.call(info, request);
+        let call = || self.calls.handler.call(info, request);
+        let call = stream.hints.during(info, call, drop);
         tokio::spawn(async move {
-            if let Err(error) = stream.run(pin!(call)).await {
+            if let Err(error) = stream.run(pin!(call), |_, _| Ok(false)).await {
                 tracing::debug!(%error, "an HTTP/2 response ended early");
             }
             drop(stream);
@@ -193,6 +193,7 @@ where
 /// A request with its response.
 struct Stream {
     reply: SendResponse<Bytes>,
+    hints: EarlyHints,
     /// Whether the client waits for `100 Continue` before it sends the body.
     awaited: bool,
     /// Whether the response has only a head.
@@ -210,21 +211,27 @@ impl Drop for Stream {
 
 impl Stream {
     /// The arguments are borrowed, because the task would otherwise have space for each of them three times.
+    /// `switch` sees the head of the response first, and returns whether it has taken over the stream.
     async fn run<B>(
         &mut self,
         mut call: Pin<&mut impl Future<Output = Response<B>>>,
+        switch: impl FnOnce(&mut SendResponse<Bytes>, &mut Parts) -> Result<bool, h2::Error>,
     ) -> Result<(), h2::Error>
     where
         B: Body<Data = Bytes, Error = axum_core::Error> + Unpin,
     {
         let Self {
             reply,
+            hints,
             awaited,
             bare,
             unread,
         } = self;
         let answered = poll_fn(|cx| {
-            if let Poll::Ready(response) = call.as_mut().poll(cx) {
+            let send = |hint| drop(reply.send_informational(hint));
+            if let Poll::Ready(response) =
+                hints.during(&unread.info, || call.as_mut().poll(cx), send)
+            {
                 return Poll::Ready(Ok(response));
             }
             // The handler has not rejected the request immediately, so it may need the body.
@@ -245,6 +252,9 @@ impl Stream {
             }
         };
         let (mut head, mut body) = response.into_parts();
+        if switch(reply, &mut head)? {
+            return Ok(());
+        }
         settle(&mut head.headers, &body);
         let ended = *bare || body.is_end_stream();
         let mut stream = reply.send_response(Response::from_parts(head, ()), ended)?;
@@ -372,29 +382,5 @@ impl Unread {
             let ends = *since + idle;
             sleep.as_mut().reset(ends.min(Instant::now() + idle / 2));
         }
-    }
-}
-
-/// Removes headers of HTTP/1.1 connections (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
-fn settle(headers: &mut HeaderMap, body: &impl Body) {
-    // One pass is cheaper than a lookup for each name, and most responses have none of them.
-    if headers.keys().any(|name| HOP.contains(name)) {
-        if let Some(listed) = headers.remove(CONNECTION) {
-            for name in listed.to_str().unwrap_or_default().split(',') {
-                headers.remove(name.trim());
-            }
-        }
-        for name in &HOP {
-            headers.remove(name);
-        }
-    }
-    if !headers.contains_key(DATE) {
-        headers.insert(DATE, date::with(HeaderValue::clone));
-    }
-    if !headers.contains_key(CONTENT_LENGTH)
-        && !body.is_end_stream()
-        && let Some(length) = body.size_hint().exact()
-    {
-        headers.insert(CONTENT_LENGTH, length.into());
     }
 }

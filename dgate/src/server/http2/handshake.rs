@@ -1,0 +1,72 @@
+//! Checks the response to the handshake of a WebSocket over HTTP/2, as the client would over HTTP/1.1 (RFC 6455 §4.1).
+//!
+//! Over HTTP/2, each 2xx status opens the socket, and the client does not know the key. The gateway does this check
+//! before it writes the access record, so that the log has the status that the client gets.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dgate_core::{BoxError, BoxFuture, Error, ErrorKind, Exchange, Request, Response};
+use http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
+use http::{StatusCode, Version};
+use sha1::{Digest as _, Sha1};
+
+/// Follows the key in the digest (RFC 6455 §1.3).
+const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+type Work = BoxFuture<Result<Response, BoxError>>;
+
+/// Marks a socket that a handler of the program has accepted. Unlike a tunnel, it does not end itself in a shutdown.
+#[derive(Clone, Copy)]
+pub(super) struct Unguarded;
+
+/// What the response to a handshake must have.
+pub(crate) struct WebSocketHandshake {
+    ctx: Exchange,
+    accept: String,
+}
+
+impl WebSocketHandshake {
+    /// For a request that asks for an upgrade. `None` if its client checks the response itself.
+    pub(crate) fn of(ctx: &Exchange, req: &Request) -> Option<Self> {
+        let key = req.headers().get(SEC_WEBSOCKET_KEY);
+        let key = key.filter(|_| req.version() >= Version::HTTP_2)?;
+        let digest = Sha1::new().chain_update(key).chain_update(GUID).finalize();
+        Some(Self {
+            ctx: ctx.clone(),
+            accept: STANDARD.encode(digest),
+        })
+    }
+
+    /// Makes the work fail if its response neither accepts nor refuses the socket.
+    pub(crate) fn check(self, work: Work) -> Work {
+        Box::pin(async move {
+            let mut response = work.await?;
+            if let Some(fault) = self.fault(&response) {
+                let error = Error::new(ErrorKind::UpstreamProtocol).with_detail(fault);
+                return Err(error.into());
+            }
+            // A tunnel takes the upgrade out of the exchange.
+            if self.ctx.wants_upgrade() {
+                response.extensions_mut().insert(Unguarded);
+            }
+            Ok(response)
+        })
+    }
+
+    fn fault(&self, response: &Response) -> Option<String> {
+        let (status, headers) = (response.status(), response.headers());
+        if status.is_success() {
+            return Some(format!(
+                "the response to a WebSocket handshake has status {} instead of 101: check the path, and that the \
+                 `protocol` of the service is `auto` or `http1`",
+                status.as_u16()
+            ));
+        }
+        let is_websocket = (headers.get(UPGRADE))
+            .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
+        let is_signed = (headers.get(SEC_WEBSOCKET_ACCEPT)).is_some_and(|v| *v == self.accept);
+        let fault = "the response to a WebSocket handshake has a wrong or no `Upgrade` or `Sec-WebSocket-Accept` header";
+        (status == StatusCode::SWITCHING_PROTOCOLS && !(is_websocket && is_signed))
+            .then(|| fault.to_owned())
+    }
+}

@@ -1,0 +1,115 @@
+//! Makes hyper's `OnUpgrade` for a stream, so that tunnels and the handlers of programs accept it like a connection.
+//!
+//! hyper has no constructor for that type. It therefore gets a [`Staged`] connection, which plays a handshake of HTTP/1.1 in
+//! memory and then becomes the stream.
+
+use super::socket::Socket;
+use http::{Request, Response, StatusCode};
+use http_body_util::Empty;
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+
+/// An upgrade that waits for its socket. If this is dropped, the upgrade fails.
+pub(super) struct Pending {
+    hyper: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
+    socket: oneshot::Sender<Socket>,
+}
+
+impl Pending {
+    /// Also returns the handler's side.
+    pub(super) fn new() -> (Self, Option<OnUpgrade>) {
+        let (socket, awaited) = oneshot::channel();
+        let made = Arc::new(Mutex::new(None));
+        let slot = made.clone();
+        let switch = service_fn(move |request: Request<Incoming>| {
+            *slot.lock() = Some(hyper::upgrade::on(request));
+            let mut response = Response::new(Empty::<Bytes>::new());
+            *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+            std::future::ready(Ok::<_, Infallible>(response))
+        });
+        let staged = Staged::Handshake(REQUEST, awaited);
+        let hyper = http1::Builder::new()
+            .header_read_timeout(None)
+            .half_close(true)
+            .serve_connection(TokioIo::new(staged), switch)
+            .with_upgrades();
+        let mut hyper = Box::pin(hyper);
+        // This reads the request, and stops at the write of the response.
+        let _ = hyper.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let upgrade = made.lock().take();
+        (Self { hyper, socket }, upgrade)
+    }
+
+    /// Gives the socket to whoever waits for the upgrade.
+    pub(super) async fn complete(self, socket: Socket) {
+        let _ = self.socket.send(socket);
+        if let Err(error) = self.hyper.await {
+            tracing::debug!(%error, "cannot upgrade an HTTP/2 stream");
+        }
+    }
+}
+
+enum Staged {
+    /// With the part of the request that hyper has not read.
+    Handshake(&'static [u8], oneshot::Receiver<Socket>),
+    Open(Socket),
+}
+
+impl AsyncRead for Staged {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Open(socket) => socket.poll_read(cx, buf),
+            // The write of the response wakes hyper.
+            Self::Handshake([], _) => Poll::Pending,
+            Self::Handshake(request, _) => Pin::new(request).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Staged {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        match this {
+            Self::Open(socket) => socket.poll_write(cx, data),
+            // hyper writes a head at once. It is discarded.
+            Self::Handshake(_, awaited) => {
+                let socket = ready!(Pin::new(awaited).poll(cx)).map_err(io::Error::other)?;
+                *this = Self::Open(socket);
+                Poll::Ready(Ok(data.len()))
+            }
+        }
+    }
+
+    /// The task of the connection sends the frames.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Self::Open(socket) = self.get_mut() {
+            socket.finish();
+        }
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,160 @@
+//! WebSocket over HTTP/2 (RFC 8441). The handler gets the handshake of HTTP/1.1, and its 101 becomes status 200.
+
+use super::handshake::Unguarded;
+use super::upgrade::Pending;
+use super::{Http2, State, Stream, Unread, socket};
+use crate::server::handler::Handler;
+use crate::server::info::{ConnInfo, InFlight};
+use crate::server::streams::settle;
+use crate::server::upload::Upload;
+use crate::server::upload::feed::Reader;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use dgate_core::Body;
+use dgate_core::exchange::EarlyHints;
+use h2::ext::Protocol;
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream};
+use http::header::{CONNECTION, CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
+use http::{HeaderValue, Method, Request, Response, StatusCode, request, response};
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// How long the handler of a program has to close its socket in a shutdown.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Whether a request opens a WebSocket. The handler refuses any other `CONNECT`.
+#[inline]
+pub(super) fn is_handshake<B>(request: &Request<B>) -> bool {
+    request.method() == Method::CONNECT
+        && (request.extensions().get::<Protocol>())
+            .is_some_and(|protocol| protocol.as_str().eq_ignore_ascii_case("websocket"))
+}
+
+impl<S, H> Http2<S, H>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    H: Handler,
+{
+    #[cold]
+    pub(super) fn begin_websocket(
+        &mut self,
+        request: Request<RecvStream>,
+        reply: SendResponse<Bytes>,
+    ) {
+        let counted = self.count_websocket();
+        let info = self.calls.info.clone();
+        let running = InFlight::begin(&info, false);
+        let meter = self.windows.get_or_insert_default().meter();
+        let (mut head, input) = request.into_parts();
+        let has_key = translate(&mut head);
+        let (upgrade, handle) = Pending::new();
+        if let Some(handle) = handle {
+            head.extensions.insert(handle);
+        }
+        let empty = Upload::of_reader(Reader::new(Bytes::new(), None, 0));
+        let mut stream = Stream {
+            hints: EarlyHints::new(reply.stream_id().as_u32()),
+            reply,
+            awaited: false,
+            bare: false,
+            unread: Unread::new(self.idle, info.clone()),
+        };
+        let call = || (self.calls.handler).call(&info, Request::from_parts(head, empty));
+        let call = Box::pin(stream.hints.during(&info, call, drop));
+        tokio::spawn(async move {
+            let _held = (counted, running);
+            let (mut opened, mut is_unguarded) = (None, false);
+            let answered = async {
+                let call = pin!(call);
+                let switch = |reply: &mut SendResponse<Bytes>, head: &mut response::Parts| {
+                    is_unguarded = head.extensions.get::<Unguarded>().is_some();
+                    if let Some(head) = acceptance(head, has_key) {
+                        opened = Some(reply.send_response(head, false)?);
+                    }
+                    Ok(opened.is_some())
+                };
+                stream.run(call, switch).await
+            };
+            // The box is freed, so that an open socket needs little memory.
+            if let Err(error) = Box::pin(answered).await {
+                tracing::debug!(%error, "an HTTP/2 response ended early");
+            }
+            let Some(output) = opened else {
+                return;
+            };
+            let (socket, mut receiver) = socket::open(input, output, meter);
+            upgrade.complete(socket).await;
+            tokio::select! {
+                () = receiver.run() => {}
+                () = shutdown(&info), if is_unguarded => stream.reply.send_reset(Reason::CANCEL),
+            }
+        });
+    }
+
+    /// Returns a value that counts a socket until it is dropped.
+    ///
+    /// Sockets keep their streams for hours. Before they leave none for other requests, GOAWAY makes the client open
+    /// another connection for those. The sockets stay open.
+    fn count_websocket(&mut self) -> Arc<()> {
+        let sockets = self.sockets.get_or_insert_default();
+        // The connection's own reference stands for the new socket.
+        if Arc::strong_count(sockets) >= self.max_sockets as usize
+            && let State::Open(open) = &mut self.state
+        {
+            open.graceful_shutdown();
+        }
+        sockets.clone()
+    }
+}
+
+/// Makes the head that of HTTP/1.1, except for its version. Returns whether the client has sent a key, as a proxy does
+/// that passes on the handshake of its own client.
+fn translate(head: &mut request::Parts) -> bool {
+    head.method = Method::GET;
+    head.extensions.remove::<Protocol>();
+    let headers = &mut head.headers;
+    headers.remove(CONTENT_LENGTH);
+    // This fails only for a map that is far beyond `max_headers`.
+    let _ = headers.try_insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    let _ = headers.try_insert(UPGRADE, HeaderValue::from_static("websocket"));
+    let has_key = headers.contains_key(SEC_WEBSOCKET_KEY);
+    let key = || STANDARD.encode(fastrand::u128(..).to_le_bytes());
+    if !has_key && let Ok(key) = HeaderValue::try_from(key()) {
+        let _ = headers.try_insert(SEC_WEBSOCKET_KEY, key);
+    }
+    has_key
+}
+
+/// The head that opens the socket, if the handler has accepted it.
+fn acceptance(head: &mut response::Parts, has_key: bool) -> Option<Response<()>> {
+    if head.status != StatusCode::SWITCHING_PROTOCOLS {
+        // The client would take this response for an open socket.
+        if head.status.is_success() {
+            head.status = StatusCode::BAD_GATEWAY;
+        }
+        return None;
+    }
+    let mut headers = std::mem::take(&mut head.headers);
+    headers.remove(CONTENT_LENGTH);
+    if !has_key {
+        headers.remove(SEC_WEBSOCKET_ACCEPT);
+    }
+    settle(&mut headers, &Body::empty());
+    let mut accepted = Response::new(());
+    *accepted.headers_mut() = headers;
+    Some(accepted)
+}
+
+/// Waits until a shutdown ends the sockets of the program's handlers. It would otherwise wait for their connections.
+async fn shutdown(info: &ConnInfo) {
+    match info.drain.get() {
+        Some(drain) => drain.draining().await,
+        None => pending().await,
+    }
+    tokio::time::sleep(GRACE).await;
+}

@@ -1,0 +1,55 @@
+//! The rules for requests that HTTP/2 and HTTP/3 have in common.
+
+use super::date;
+use super::info::ConnLimits;
+use http::header::{CONNECTION, CONTENT_LENGTH, DATE, HeaderName, TE, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderValue};
+use http_body::Body;
+use std::time::Duration;
+
+/// Maximum number of streams with a protocol error of the client, before GOAWAY (RUSTSEC-2024-0003). Cancelled and
+/// rejected requests do not count.
+pub(super) const LOCAL_RESETS: usize = 1024;
+/// Space for some hundred cookies on separate lines. Every line counts 32 bytes more than its text (RFC 9113 §6.5.2).
+const CRUMBS: usize = 16 * 1024;
+/// How long a handler runs after its client has closed the connection, so that a complete request reaches the upstream.
+pub(super) const ARRIVAL: Duration = Duration::from_secs(3);
+
+/// The headers of HTTP/1.1 connections.
+pub(super) static HOP: [HeaderName; 6] = [
+    CONNECTION,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+    TRANSFER_ENCODING,
+    UPGRADE,
+    TE,
+];
+
+/// Maximum size of a head, as the protocols count it: with 32 bytes for each line beside its text (RFC 9113 §6.5.2).
+pub(super) fn max_header_list(limits: &ConnLimits) -> usize {
+    limits.max_header_bytes + limits.max_uri + 32 * limits.max_headers + CRUMBS
+}
+
+/// Removes headers of HTTP/1.1 connections (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
+pub(super) fn settle(headers: &mut HeaderMap, body: &impl Body) {
+    // One pass is cheaper than a lookup for each name, and most responses have none of them.
+    if headers.keys().any(|name| HOP.contains(name)) {
+        if let Some(listed) = headers.remove(CONNECTION) {
+            for name in listed.to_str().unwrap_or_default().split(',') {
+                headers.remove(name.trim());
+            }
+        }
+        for name in &HOP {
+            headers.remove(name);
+        }
+    }
+    if !headers.contains_key(DATE) {
+        headers.insert(DATE, date::with(HeaderValue::clone));
+    }
+    if !headers.contains_key(CONTENT_LENGTH)
+        && !body.is_end_stream()
+        && let Some(length) = body.size_hint().exact()
+    {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
+}

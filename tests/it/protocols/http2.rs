@@ -1,1 +1,0 @@
-//! WebSockets and early hints over HTTP/2.

@@ -1,0 +1,112 @@
+//! `103 Early Hints`.
+
+use super::*;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::RawUpstream;
+use http::{HeaderMap, Response};
+use serde_json::json;
+use std::future::poll_fn;
+
+fn hint(link: &str) -> String {
+    format!("HTTP/1.1 103 Early Hints\r\nLink: {link}\r\n\r\n")
+}
+
+async fn next_hint(response: &mut ResponseFuture) -> Option<HeaderMap> {
+    let interim = soon(poll_fn(|cx| response.poll_informational(cx))).await?;
+    let (head, ()) = interim.unwrap().into_parts();
+    assert_eq!(head.status, 103);
+    Some(head.headers)
+}
+
+/// The links of all hints before a successful response.
+async fn links(mut response: ResponseFuture) -> Vec<String> {
+    let mut links = Vec::new();
+    while let Some(headers) = next_hint(&mut response).await {
+        links.push(headers["link"].to_str().unwrap().to_owned());
+    }
+    let response = soon(response).await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert!(!response.headers().contains_key("link"));
+    links
+}
+
+#[tokio::test]
+async fn hints_reach_their_own_stream_before_the_response_exists() {
+    let origin = Origin::new().await;
+    let gateway = TestGateway::start(proxy_to(origin.url()));
+    let mut client = connect(gateway.addr()).await;
+    let mut first = get(&mut client, "/first");
+    let (mut first_tcp, _) = origin.accept().await;
+    let second = get(&mut client, "/second");
+    let (mut second_tcp, _) = origin.accept().await;
+    let hops = "Connection: x-hop\r\nX-Hop: 1\r\nKeep-Alive: timeout=5\r\nUpgrade: h2c\r\nContent-Length: 0";
+    let sent = hint(&format!("</a.css>\r\nLink: </b.js>\r\n{hops}"));
+    first_tcp.write_all(sent.as_bytes()).await.unwrap();
+    let headers = next_hint(&mut first).await.unwrap();
+    let names: Vec<_> = headers.iter().map(|(name, _)| name.as_str()).collect();
+    assert_eq!(names, ["link", "link", "via"]);
+    for (tcp, response) in [(&mut second_tcp, second), (&mut first_tcp, first)] {
+        tcp.write_all(OK.as_bytes()).await.unwrap();
+        assert!(links(response).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_request_gets_five_hints_and_no_other_interim_response() {
+    let origin = Origin::new().await;
+    let gateway = TestGateway::start(proxy_to(origin.url()));
+    let mut client = connect(gateway.addr()).await;
+    let others = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n";
+    for (sent, expected) in [(2, 2), (2000, 5), (0, 0)] {
+        let response = get(&mut client, "/");
+        let hints: String = (0..sent).map(|n| hint(&n.to_string())).collect();
+        origin.respond(&[others, &hints, OK].concat()).await;
+        let expected: Vec<_> = (0..expected).map(|n| n.to_string()).collect();
+        assert_eq!(links(response).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn hints_of_an_http2_upstream_pass() {
+    let origin = Origin::new().await;
+    let mut bundle = proxy_to(origin.url());
+    bundle["services"][0]["protocol"] = "h2c".into();
+    let gateway = TestGateway::start(bundle);
+    let mut client = connect(gateway.addr()).await;
+    let mut response = get(&mut client, "/");
+    let (tcp, _) = soon(origin.0.accept()).await.unwrap();
+    let mut server = soon(h2::server::handshake(tcp)).await.unwrap();
+    let (_, mut reply) = soon(server.accept()).await.unwrap().unwrap();
+    tokio::spawn(async move { server.accept().await.is_some() });
+    let early = Response::builder().status(103).header("link", "</a.css>");
+    reply.send_informational(early.body(()).unwrap()).unwrap();
+    assert_eq!(next_hint(&mut response).await.unwrap()["link"], "</a.css>");
+    reply.send_response(Response::new(()), true).unwrap();
+    assert!(links(response).await.is_empty());
+}
+
+#[tokio::test]
+async fn only_the_upstream_of_the_route_sends_hints() {
+    let main = RawUpstream::answering(hint("main") + OK);
+    let other = RawUpstream::answering(hint("other") + OK);
+    let source = format!(
+        "export default {{ async fetch(request, env, ctx) {{ await fetch('{}'); return ctx.next(); }} }};",
+        other.url()
+    );
+    let route = |name: &str, field: &str, value| json!({"name": name, "paths": [format!("/{name}")], "service": "main", field: [value]});
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default"}],
+        "services": [{"name": "main", "urls": [main.url()]}, {"name": "other", "urls": [other.url()]}],
+        "modules": [{"name": "calls", "source": source, "permissions": {"net": [other.addr().to_string()]}}],
+        "routes": [
+            route("auth", "plugins", json!({"name": "forward-auth", "config": {"address": other.url(), "timeout": "20s"}})),
+            route("mirror", "plugins", json!({"name": "mirror", "config": {"service": "other"}})),
+            route("cache", "plugins", json!({"name": "cache"})),
+            route("module", "modules", json!("calls")),
+        ],
+    }));
+    let mut client = connect(gateway.addr()).await;
+    for path in ["/auth", "/mirror", "/cache", "/module"] {
+        assert_eq!(links(get(&mut client, path)).await, ["main"], "{path}");
+    }
+}

@@ -1,0 +1,447 @@
+//! WebSockets (RFC 8441). The gateway does not read their messages, so most tests send plain bytes.
+
+use super::*;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dgate::DGate;
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::process::Process;
+use dgate_tests::upstream::RawUpstream;
+use h2::ext::Protocol;
+use h2::{Reason, SendStream};
+use http::{HeaderMap, Method, StatusCode, Version};
+use serde_json::{Value, json};
+use sha1::{Digest as _, Sha1};
+use std::future::poll_fn;
+use std::time::Duration;
+
+type Client = SendRequest<Bytes>;
+
+fn ask(client: &mut Client, headers: &[(&str, &str)]) -> (ResponseFuture, SendStream<Bytes>) {
+    let mut request = Request::connect("http://h/live?room=1")
+        .extension(Protocol::from_static("websocket"))
+        .header("sec-websocket-version", "13");
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    client
+        .send_request(request.body(()).unwrap(), false)
+        .unwrap()
+}
+
+fn sign(key: &[u8]) -> String {
+    let guid = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+    STANDARD.encode(Sha1::digest([key, guid].concat()))
+}
+
+fn key_of(head: &str) -> &str {
+    let mut lines = head.lines();
+    lines
+        .find_map(|line| line.strip_prefix("sec-websocket-key: "))
+        .unwrap()
+}
+
+/// The response that accepts a handshake, and chooses a subprotocol and an extension.
+fn switching(head: &str) -> String {
+    format!(
+        "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: WebSocket\r\nSec-WebSocket-Accept: {}\r\n\
+         Sec-WebSocket-Protocol: chat\r\nSec-WebSocket-Extensions: permessage-deflate\r\nSet-Cookie: a=1\r\n\r\n",
+        sign(key_of(head).as_bytes())
+    )
+}
+
+/// Both ends of an open socket.
+struct Socket {
+    send: SendStream<Bytes>,
+    receive: RecvStream,
+    headers: HeaderMap,
+    upstream: TcpStream,
+    /// What the upstream has got.
+    head: String,
+}
+
+impl Socket {
+    async fn open(client: &mut Client, origin: &Origin, headers: &[(&str, &str)]) -> Self {
+        let (response, send) = ask(client, headers);
+        let (mut upstream, head) = origin.accept().await;
+        // The first message arrives together with the head.
+        let accepted = switching(&head) + "\x01\x02hi";
+        upstream.write_all(accepted.as_bytes()).await.unwrap();
+        let (response, mut receive) = soon(response).await.unwrap().into_parts();
+        assert_eq!(response.status, 200);
+        assert_eq!(read(&mut receive, 4).await, b"\x01\x02hi");
+        Self {
+            send,
+            receive,
+            headers: response.headers,
+            upstream,
+            head,
+        }
+    }
+
+    async fn works(&mut self) {
+        self.send.send_data("ping".into(), false).unwrap();
+        let mut got = [0; 4];
+        soon(self.upstream.read_exact(&mut got)).await.unwrap();
+        assert_eq!(&got, b"ping");
+        self.upstream.write_all(b"\x0a\x02ok").await.unwrap();
+        assert_eq!(read(&mut self.receive, 4).await, b"\x0a\x02ok");
+    }
+}
+
+async fn rest_of(upstream: &mut TcpStream) -> Vec<u8> {
+    let mut rest = Vec::new();
+    soon(upstream.read_to_end(&mut rest)).await.unwrap();
+    rest
+}
+
+async fn start(limits: Value) -> (Origin, TestGateway, Client) {
+    let origin = Origin::new().await;
+    let mut bundle = proxy_to(origin.url());
+    bundle["routes"][0]["methods"] = json!(["GET"]);
+    let gateway = TestGateway::configured(bundle, json!({"proxy": {"limits": limits}}));
+    let client = connect(gateway.addr()).await;
+    (origin, gateway, client)
+}
+
+async fn serves_requests(client: &mut Client, origin: &Origin) {
+    let response = get(client, "/");
+    origin.respond(OK).await;
+    assert_eq!(text(soon(response).await.unwrap().body_mut()).await, "ok");
+}
+
+#[tokio::test]
+async fn each_side_gets_the_handshake_of_its_own_version() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let headers = [
+        ("sec-websocket-protocol", "chat, other"),
+        ("sec-websocket-extensions", "permessage-deflate"),
+        ("cookie", "a=1"),
+        ("cookie", "b=2"),
+    ];
+    let mut first = Socket::open(&mut client, &origin, &headers).await;
+    for line in [
+        "GET /live?room=1 HTTP/1.1",
+        "upgrade: websocket",
+        "connection: upgrade",
+        "sec-websocket-version: 13",
+        "sec-websocket-protocol: chat, other",
+        "sec-websocket-extensions: permessage-deflate",
+        "cookie: a=1; b=2",
+        "x-forwarded-host: h",
+    ] {
+        assert!(
+            first.head.lines().any(|got| got == line),
+            "{line} in {}",
+            first.head
+        );
+    }
+    assert!(!first.head.contains("content-length") && !first.head.contains("chunked"));
+    assert_eq!(STANDARD.decode(key_of(&first.head)).unwrap().len(), 16);
+    assert_eq!(first.headers["sec-websocket-protocol"], "chat");
+    assert_eq!(
+        first.headers["sec-websocket-extensions"],
+        "permessage-deflate"
+    );
+    assert_eq!(first.headers["set-cookie"], "a=1");
+    for name in ["sec-websocket-accept", "content-length", "upgrade"] {
+        assert!(!first.headers.contains_key(name), "{name}");
+    }
+    let mut second = Socket::open(&mut client, &origin, &[]).await;
+    assert_ne!(key_of(&first.head), key_of(&second.head));
+    second.works().await;
+    serves_requests(&mut client, &origin).await;
+    first.works().await;
+}
+
+#[tokio::test]
+async fn a_proxy_that_passes_on_a_key_gets_its_signature() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let key = [("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")];
+    let socket = Socket::open(&mut client, &origin, &key).await;
+    assert_eq!(
+        socket.headers["sec-websocket-accept"],
+        "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="
+    );
+}
+
+#[tokio::test]
+async fn refusals_pass_and_nothing_else_looks_like_an_open_socket() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let switch = "101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade:";
+    for (head, status, body) in [
+        ("403 Forbidden".to_owned(), 403, "no"),
+        ("302 Found\r\nLocation: /login".to_owned(), 302, "no"),
+        (
+            "426 Upgrade Required\r\nUpgrade: websocket".to_owned(),
+            426,
+            "no",
+        ),
+        ("200 OK".to_owned(), 502, "status 200 instead of 101"),
+        (
+            "204 No Content".to_owned(),
+            502,
+            "status 204 instead of 101",
+        ),
+        (format!("{switch} websocket"), 502, "Sec-WebSocket-Accept"),
+        (
+            format!("{switch} websocket\r\nSec-WebSocket-Accept: x"),
+            502,
+            "Sec-WebSocket-Accept",
+        ),
+        (
+            format!("{switch} chat\r\nSec-WebSocket-Accept: SIGNED"),
+            502,
+            "Upgrade",
+        ),
+    ] {
+        let (response, _send) = ask(&mut client, &[]);
+        let (mut upstream, asked) = origin.accept().await;
+        let head = head.replace("SIGNED", &sign(key_of(&asked).as_bytes()));
+        let sent = format!("HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: 2\r\n\r\nno");
+        upstream.write_all(sent.as_bytes()).await.unwrap();
+        let mut response = soon(response).await.unwrap();
+        assert_eq!(response.status(), status, "{head}");
+        let length = response.headers()["content-length"].to_str().unwrap();
+        let length = length.parse().unwrap();
+        let got = String::from_utf8(read(response.body_mut(), length).await).unwrap();
+        assert!(got.contains(body), "{head}: {got}");
+        assert!(rest_of(&mut upstream).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn any_other_connect_gets_501() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let extended = |name| Request::connect("http://h/live").extension(Protocol::from_static(name));
+    let plain = Request::connect(origin.0.local_addr().unwrap().to_string());
+    for request in [plain, extended("webtransport"), extended("connect-udp")] {
+        let (response, _send) = client
+            .send_request(request.body(()).unwrap(), false)
+            .unwrap();
+        assert_eq!(soon(response).await.unwrap().status(), 501);
+    }
+}
+
+#[tokio::test]
+async fn each_direction_closes_alone_and_without_a_reset() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let close: &[u8] = b"\x88\x02\x0f\xa1";
+    let mut socket = Socket::open(&mut client, &origin, &[]).await;
+    socket.send.send_data(close.into(), true).unwrap();
+    assert_eq!(rest_of(&mut socket.upstream).await, close);
+    socket.upstream.write_all(close).await.unwrap();
+    drop(socket.upstream);
+    assert_eq!(read(&mut socket.receive, usize::MAX).await, close);
+
+    let mut socket = Socket::open(&mut client, &origin, &[]).await;
+    socket.upstream.write_all(close).await.unwrap();
+    socket.upstream.shutdown().await.unwrap();
+    assert_eq!(read(&mut socket.receive, usize::MAX).await, close);
+    serves_requests(&mut client, &origin).await;
+    socket.send.send_data(close.into(), true).unwrap();
+    assert_eq!(rest_of(&mut socket.upstream).await, close);
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_frees_the_upstream() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let mut socket = Socket::open(&mut client, &origin, &[]).await;
+    socket.send.send_reset(Reason::CANCEL);
+    assert!(rest_of(&mut socket.upstream).await.is_empty());
+    let (_response, mut send) = ask(&mut client, &[]);
+    let (mut upstream, _) = origin.accept().await;
+    send.send_reset(Reason::CANCEL);
+    assert!(rest_of(&mut upstream).await.is_empty());
+}
+
+#[tokio::test]
+async fn limits_of_requests_do_not_apply_to_a_socket() {
+    let (origin, gateway, mut client) =
+        start(json!({"max_body": "1KiB", "idle_timeout": "500ms"})).await;
+    let mut socket = Socket::open(&mut client, &origin, &[]).await;
+    // A younger connection reaches the idle timeout.
+    assert!(
+        rest_of(&mut TcpStream::connect(gateway.addr()).await.unwrap())
+            .await
+            .is_empty()
+    );
+    let sent: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
+    socket.send.send_data(sent.clone().into(), false).unwrap();
+    let mut got = vec![0; sent.len()];
+    soon(socket.upstream.read_exact(&mut got)).await.unwrap();
+    assert!(got == sent);
+    let (written, got) = tokio::join!(
+        socket.upstream.write_all(&sent),
+        read(&mut socket.receive, sent.len())
+    );
+    assert!(written.is_ok() && got == sent);
+    serves_requests(&mut client, &origin).await;
+}
+
+#[tokio::test]
+async fn a_socket_that_nobody_reads_stalls_no_other_stream() {
+    let (origin, _gateway, mut client) = start(json!({})).await;
+    let mut slow = Socket::open(&mut client, &origin, &[]).await;
+    let (pause, block) = (Duration::from_millis(200), Bytes::from(vec![0; 1 << 16]));
+    while tokio::time::timeout(pause, slow.upstream.write(&block))
+        .await
+        .is_ok()
+    {}
+    let mut sent = 0;
+    loop {
+        slow.send.reserve_capacity(block.len());
+        let room = tokio::time::timeout(pause, poll_fn(|cx| slow.send.poll_capacity(cx)));
+        let Ok(room) = room.await else { break };
+        let room = room.unwrap().unwrap().min(block.len());
+        slow.send.send_data(block.slice(..room), false).unwrap();
+        sent += room;
+        assert!(sent < 64 << 20, "the gateway buffers without a limit");
+    }
+    Socket::open(&mut client, &origin, &[]).await.works().await;
+    serves_requests(&mut client, &origin).await;
+    soon(slow.upstream.read_exact(&mut vec![0; sent]))
+        .await
+        .unwrap();
+}
+
+/// A handler that accepts a socket under the conditions of axum's `WebSocketUpgrade`, and greets. It reads nothing.
+async fn greeting(req: dgate::Request) -> (StatusCode, [(&'static str, String); 2]) {
+    assert_eq!(
+        (req.method(), req.version()),
+        (&Method::GET, Version::HTTP_11)
+    );
+    assert_eq!(req.headers()["connection"], "Upgrade");
+    let signed = sign(req.headers()["sec-websocket-key"].as_bytes());
+    tokio::spawn(async move {
+        let mut io = hyper_util::rt::TokioIo::new(hyper::upgrade::on(req).await.unwrap());
+        io.write_all(b"hello").await.unwrap();
+        std::future::pending::<()>().await;
+    });
+    let headers = [
+        ("upgrade", "websocket".to_owned()),
+        ("sec-websocket-accept", signed),
+    ];
+    (StatusCode::SWITCHING_PROTOCOLS, headers)
+}
+
+#[tokio::test]
+async fn a_handler_accepts_a_socket_and_a_shutdown_does_not_wait_for_it() {
+    let builder = DGate::builder().route("/live", axum::routing::get(greeting));
+    let mut gateway = TestGateway::serving(builder);
+    let mut client = connect(gateway.addr()).await;
+    let (response, mut send) = ask(&mut client, &[]);
+    let mut socket = soon(response).await.unwrap().into_body();
+    assert_eq!(read(&mut socket, 5).await, b"hello");
+    // So many small unread frames would end the connection.
+    for _ in 0..40_000 {
+        send.send_data("a".into(), false).unwrap();
+    }
+    poll_until(DEADLINE, "the frames to be sent", async || {
+        send.reserve_capacity(1 << 20);
+        send.capacity() >= 400 << 10
+    })
+    .await;
+    assert_eq!(soon(get(&mut client, "/none")).await.unwrap().status(), 404);
+    gateway.drain(10 * DEADLINE);
+    let end = soon(socket.data()).await.unwrap().unwrap_err();
+    assert_eq!(end.reason(), Some(Reason::CANCEL));
+}
+
+#[tokio::test]
+async fn many_sockets_send_further_requests_to_another_connection() {
+    let (origin, _gateway, mut client) = start(json!({"max_http2_streams": 4})).await;
+    let mut first = Socket::open(&mut client, &origin, &[]).await;
+    let mut second = Socket::open(&mut client, &origin, &[]).await;
+    serves_requests(&mut client, &origin).await;
+    let mut third = Socket::open(&mut client, &origin, &[]).await;
+    poll_until(DEADLINE, "GOAWAY", async || {
+        client.clone().ready().await.is_err()
+    })
+    .await;
+    for socket in [&mut first, &mut second, &mut third] {
+        socket.works().await;
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_closes_a_socket_with_1001() {
+    let (origin, mut gateway, mut client) = start(json!({})).await;
+    let mut socket = Socket::open(&mut client, &origin, &[]).await;
+    gateway.drain(10 * DEADLINE);
+    assert_eq!(
+        read(&mut socket.receive, usize::MAX).await,
+        b"\x88\x02\x03\xe9"
+    );
+    socket.send.send_data(Bytes::new(), true).unwrap();
+    assert!(rest_of(&mut socket.upstream).await.is_empty());
+    drop(socket);
+    soon(tokio::task::spawn_blocking(|| gateway.wait()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn plugins_and_modules_treat_the_handshake_as_over_http1() {
+    let (origin, auth) = (Origin::new().await, RawUpstream::answering(OK));
+    let mut bundle = proxy_to(origin.url());
+    bundle["consumers"] =
+        json!([{"name": "ann", "credentials": [{"key": "a-key-that-is-long-enough"}]}]);
+    let source = "export default { fetch: (request, env, ctx) =>
+        request.method === 'GET' && request.headers.get('upgrade') === 'websocket' ? ctx.next() : Response.error() };";
+    bundle["modules"] = json!([{"name": "passes", "source": source}]);
+    bundle["routes"][0]["modules"] = json!(["passes"]);
+    bundle["routes"][0]["plugins"] = json!([
+        {"name": "cors", "config": {"allow_origins": ["http://h"]}},
+        {"name": "csrf"},
+        {"name": "key-auth", "config": {"key_names": ["x-key"]}},
+        {"name": "forward-auth", "config": {"address": auth.url(), "timeout": "20s"}},
+        {"name": "compress"},
+        {"name": "cache"},
+    ]);
+    let gateway = TestGateway::start(bundle);
+    let mut client = connect(gateway.addr()).await;
+    let (key, own) = (
+        ("x-key", "a-key-that-is-long-enough"),
+        ("origin", "http://h"),
+    );
+    for (headers, status) in [
+        (&[own][..], 401),
+        (&[key, ("origin", "http://other.test")], 403),
+    ] {
+        let (response, _send) = ask(&mut client, headers);
+        assert_eq!(soon(response).await.unwrap().status(), status);
+    }
+    for _ in 0..2 {
+        let mut socket = Socket::open(
+            &mut client,
+            &origin,
+            &[key, own, ("accept-encoding", "gzip")],
+        )
+        .await;
+        assert!(socket.head.contains("x-consumer-username: ann"));
+        assert!(!socket.headers.contains_key("content-encoding"));
+        socket.works().await;
+    }
+    let asked = String::from_utf8(auth.received(0)).unwrap();
+    assert!(asked.contains("x-forwarded-method: GET"), "{asked}");
+}
+
+#[tokio::test]
+async fn the_access_log_has_the_handshake() {
+    let origin = Origin::new().await;
+    let log = json!({"format": "json", "access": true});
+    let process =
+        Process::start(json!({"version": 1, "log": log, "resources": proxy_to(origin.url())}));
+    let mut client = connect(process.addr()).await;
+    let _socket = Socket::open(&mut client, &origin, &[]).await;
+    let line = process.wait_for_line(r#""status":101"#);
+    assert!(
+        line.contains(r#""GET""#) && line.contains("HTTP/2"),
+        "{line}"
+    );
+    let (response, _send) = ask(&mut client, &[]);
+    origin.respond(OK).await;
+    assert_eq!(soon(response).await.unwrap().status(), 502);
+    process.wait_for_line(r#""status":502"#);
+}
