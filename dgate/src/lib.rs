@@ -76,7 +76,7 @@ pub type Result<T, E = StartError> = std::result::Result<T, E>;
 
 /// All fuzz targets, for the program in `tests/fuzz`.
 #[cfg(dgate_fuzz)]
-pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 7] = [
+pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 9] = [
     server::fuzz::TARGET,
     upstream::FUZZ_TARGETS[0],
     resource::pattern::fuzz::TARGET,
@@ -84,4 +84,6 @@ pub const FUZZ_TARGETS: [fuzz::FuzzTarget; 7] = [
     config::fuzz::TARGET,
     cluster::fuzz::TARGET,
     js::fuzz::TARGET,
+    proxy_protocol::fuzz::TARGET,
+    dgate_core::grpc::fuzz::TARGET,
 ];

@@ -43,6 +43,8 @@ pub struct Settings {
     pub workers: usize,
     /// Time limit for a graceful shutdown.
     pub shutdown_timeout: Duration,
+    /// The load balancers that may name their clients with the PROXY protocol.
+    pub(super) proxy_protocol: Vec<IpNet>,
     /// The headers with the client address. `None` for only `X-Forwarded-For`.
     pub(super) client_ip_headers: Option<Vec<HeaderName>>,
     /// The port for redirects to HTTPS, if the configuration names one.
@@ -96,13 +98,14 @@ impl Settings {
                 max_uri: limits.max_uri.as_usize(),
                 header_timeout: limits.header_timeout.get().map(Into::into),
                 idle_timeout: limits.idle_timeout.get().map(Into::into),
-                extended_connect: false,
+                extended_connect: true,
             },
             max_connections: limits.max_connections.get().map(|n| n as usize),
             max_connections_per_ip: limits.max_connections_per_ip.get(),
             max_http2_streams: limits.max_http2_streams,
             workers: proxy.workers,
             shutdown_timeout: proxy.shutdown_timeout.into(),
+            proxy_protocol: proxy.proxy_protocol.clone(),
             client_ip_headers: Some(client_ip_headers).filter(|names| *names != [FOR]),
             public_https_port: proxy.tls.as_ref().and_then(|tls| tls.public_port),
             header_templates,

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod failures;
+mod load_balancer;
 mod orders;
 mod pebble;
 mod site;

@@ -17,7 +17,7 @@ use crate::snapshot::Resolved;
 use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::hook::Handlers;
 use dgate_core::layer::UpstreamPathLayer;
-use dgate_core::upstream::UpstreamBuilder;
+use dgate_core::upstream::{Resolvers, UpstreamBuilder};
 use dgate_core::{Exchange, Hooks, ModuleLayer, Pipeline, Request, Upstream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,6 +126,7 @@ pub(super) struct Parts<'a> {
     pub(super) modules: &'a Modules,
     pub(super) route: Option<&'a Matched>,
     pub(super) secrets: &'a Placeholders,
+    pub(super) resolvers: Arc<Resolvers>,
     pub(super) record: &'a Arc<Record>,
 }
 
@@ -192,6 +193,7 @@ impl Parts<'_> {
                 inner: connects.then_some(inner),
             })
         });
+        let builder = builder.resolver(self.resolvers.clone());
         let built = builder.layer(attempts).build();
         built.map_err(|error| Refusal::invalid_at("", format!("the service: {error}")))
     }
@@ -202,6 +204,7 @@ fn builder_of(service: &Service, state: &State, connects: bool) -> UpstreamBuild
     let mut builder = Upstream::builder()
         .timeouts(&service.timeouts)
         .protocol(service.protocol)
+        .proxy_protocol(service.proxy_protocol)
         .preserve_host(service.preserve_host)
         .rewrite_location(service.rewrite_location.unwrap_or(true))
         .header_case(service.header_case)

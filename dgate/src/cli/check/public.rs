@@ -43,12 +43,17 @@ fn of_proxy(config: &Config, specs: &[(Spec, String)]) -> Vec<Found> {
     let mut say = |field: &str, detail: &str| {
         found.push((format!("/proxy/{field}"), detail.to_owned()));
     };
-    if let Some(at) = everybody(&proxy.trusted_proxies) {
-        say(
-            &format!("trusted_proxies{at}"),
-            "`trusted_proxies` contains all addresses: every client can choose the address that `rate-limit`, \
-             `ip-restriction` and the logs see. List only the load balancers in front",
-        );
+    for (name, networks) in [
+        ("trusted_proxies", &proxy.trusted_proxies),
+        ("proxy_protocol", &proxy.proxy_protocol),
+    ] {
+        if let Some(at) = everybody(networks) {
+            let detail = format!(
+                "`{name}` contains all addresses: every client can choose the address that `rate-limit`, \
+                 `ip-restriction` and the logs see. List only the load balancers in front"
+            );
+            say(&format!("{name}{at}"), &detail);
+        }
     }
     if proxy.expose_module_errors {
         say(

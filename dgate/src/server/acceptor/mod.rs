@@ -24,7 +24,7 @@ use futures_util::FutureExt;
 use listener::BACKLOG;
 use socket2::{SockRef, Socket};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
@@ -42,6 +42,8 @@ pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     pub(crate) peer: Address,
     pub(crate) local: Address,
+    /// The peer may name its client with the PROXY protocol, so the permit does not count for an address yet.
+    pub(super) is_load_balancer: bool,
     /// Counts the connection in its [`Bounds`]. Keep it while the socket is open.
     pub(crate) permit: Permit,
     /// Reports a drain, which waits for it.
@@ -65,7 +67,8 @@ impl Listener {
     {
         let drain = DrainOnDrop(Drain::new());
         let each = move |accepted| drop(tokio::spawn(connection(accepted)));
-        self.accept(drain.0.clone(), Arc::new(bounds), each).await;
+        let (signal, bounds) = (drain.0.clone(), Arc::new(bounds));
+        self.accept(signal, bounds, |_| false, each).await;
     }
 
     /// Accepts connections until the drain, and passes them to `each`, which spawns a task. No accept error ends it.
@@ -73,13 +76,19 @@ impl Listener {
         self,
         drain: Drain,
         bounds: Arc<Bounds>,
+        is_load_balancer: impl Fn(IpAddr) -> bool,
         mut each: impl FnMut(Accepted),
     ) {
         let listen = self.address;
         let is_wildcard = listen.socket_addr().ip().is_unspecified();
         let admit = |stream: TcpStream, peer: Option<SocketAddr>| {
             let peer = peer.unwrap_or_else(|| listen.socket_addr());
-            let Some(permit) = bounds.admit(peer, &listen) else {
+            let is_load_balancer = is_load_balancer(peer.ip().to_canonical());
+            let permit = match is_load_balancer {
+                true => Some(bounds.admit_unknown()),
+                false => bounds.admit(peer, &listen),
+            };
+            let Some(permit) = permit else {
                 return;
             };
             let local = is_wildcard.then(|| stream.local_addr().ok()).flatten();
@@ -87,6 +96,7 @@ impl Listener {
                 stream,
                 peer: Address::Tcp(peer),
                 local: local.map_or_else(|| listen.clone(), Address::Tcp),
+                is_load_balancer,
                 permit,
                 guard: drain.guard(),
             });

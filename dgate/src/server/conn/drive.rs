@@ -13,6 +13,7 @@ use crate::server::report::Reason;
 use crate::server::state::Phase;
 use crate::server::wire::{Transport, Wire};
 use bytes::Bytes;
+use dgate_core::proxy_protocol::{V1, V2};
 use dgate_core::upstream::HeaderCase;
 use http::StatusCode;
 use hyper::server::conn::http1;
@@ -229,6 +230,9 @@ where
         };
         let wire = parts.io.into_inner();
         if let Some(status) = wire.refused() {
+            if self.is_fresh() && is_proxy_header(&parts.read_buf) {
+                Reason::ProxyUnlisted.report_for(self.info.peer);
+            }
             let status = self.refine(status, &parts.read_buf);
             self.close_with(
                 wire,
@@ -378,4 +382,9 @@ where
             conn.leave();
         }
     }
+}
+
+/// Whether an invalid head is a header of the PROXY protocol. The empty lines before a head have been skipped.
+fn is_proxy_header(head: &[u8]) -> bool {
+    head.starts_with(V1) || head.starts_with(V2.trim_ascii_start())
 }

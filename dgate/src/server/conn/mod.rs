@@ -12,7 +12,7 @@
 //!
 //! `drive.rs` has the protocols and the changes between these states, `timers.rs` the limits on time,
 //! `linger.rs` the end of HTTP/1, `hang_up.rs` the clients that close their sending side, and `spare.rs` the idle
-//! connections that make room in a full gateway.
+//! connections that make room in a full gateway. `silent.rs` waits for the first byte where TLS or the PROXY protocol comes first.
 //!
 //! [`serve`] returns the future. Spawn it as a task of its own, because the timer and the drain keep the waker of the
 //! first poll.
@@ -20,10 +20,12 @@
 mod drive;
 mod hang_up;
 mod linger;
+mod silent;
 mod spare;
 mod timers;
 
-#[cfg(feature = "tls")]
+pub(super) use silent::first_byte;
+#[cfg(feature = "http3")]
 pub(super) use timers::DRAIN_GRACE;
 
 use super::acceptor::Offer;

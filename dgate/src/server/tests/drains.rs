@@ -76,7 +76,8 @@ async fn shutdown_accepts_waiting_connections_first() {
     drain.start();
     let mut accepted = Vec::new();
     let bounds = Arc::new(Bounds::new(Some(10), None));
-    listener.accept(drain, bounds, |a| accepted.push(a)).await;
+    let each = |one| accepted.push(one);
+    listener.accept(drain, bounds, |_| false, each).await;
     assert_eq!(accepted.len(), clients.len());
 }
 

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 /// A connected stream, plain or TLS.
@@ -201,15 +201,18 @@ pub(super) async fn addresses(
     }
 }
 
-/// Connects to the first address that accepts. Returns whether the connection uses HTTP/2.
+/// Connects to the first address that accepts, and sends the `header` of the PROXY protocol, which may be empty. Returns
+/// whether the connection uses HTTP/2.
 pub(super) async fn connect(
     target: &Target,
     addresses: SmallVec<[IpAddr; 2]>,
     protocol: Protocol,
     tls: &Tls,
+    header: &[u8],
 ) -> Result<(Stream, bool), BoxError> {
     if target.is_unix() {
-        let stream = BatchedStream::new(connect_unix(target).await?);
+        let mut stream = BatchedStream::new(connect_unix(target).await?);
+        stream.write_all(header).await?;
         return Ok((
             Stream::new(Io::Plain(stream), false)?,
             protocol == Protocol::H2c,
@@ -217,7 +220,8 @@ pub(super) async fn connect(
     }
     let tcp = race(addresses, target.port()).await?;
     tcp.set_nodelay(true)?;
-    let tcp = BatchedStream::new(tcp);
+    let mut tcp = BatchedStream::new(tcp);
+    tcp.write_all(header).await?;
     if !target.https() {
         return Ok((
             Stream::new(Io::Plain(tcp), true)?,

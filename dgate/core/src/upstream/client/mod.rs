@@ -1,6 +1,7 @@
 //! The HTTP/1.1 and HTTP/2 client. It sends one request to one [`Peer`], on a kept connection or a new one. It knows
 //! neither layers nor load balancing.
 
+mod announce;
 mod connect;
 mod early;
 mod http1;
@@ -32,14 +33,16 @@ pub(super) use tls::Tls;
 pub(super) use transfer::{Sent, Transfer};
 pub(super) use tunnel::tunnel;
 
-use super::config::{HeaderCase, Limits, Protocol};
-use crate::exchange::Connection;
+use super::config::{HeaderCase, Limits, Protocol, ProxyProtocol};
+use crate::exchange::{self, Connection};
+use crate::proxy_protocol::Addresses;
 use crate::target::Target;
 use std::sync::Arc;
 
 /// How the endpoints of a service are reached.
 pub(crate) struct Client {
     pub(super) protocol: Protocol,
+    pub(super) proxy_protocol: ProxyProtocol,
     pub(super) header_case: HeaderCase,
     pub(super) limits: Limits,
     pub(super) tls: Arc<Tls>,
@@ -51,6 +54,8 @@ pub(crate) struct Client {
 pub(super) struct Peer {
     pub(super) target: Target,
     pools: Arc<pool::Pools<http1::H1>>,
+    /// The client that new connections name, if the service has the PROXY protocol.
+    addresses: Option<Addresses>,
     /// Called for each new connection.
     on_connect: Arc<dyn Fn() + Send + Sync>,
 }
@@ -64,6 +69,7 @@ impl Peer {
         Self {
             target,
             pools: pool::Pools::new(limits),
+            addresses: None,
             on_connect: Arc::new(on_connect),
         }
     }
@@ -77,12 +83,24 @@ impl Peer {
         Self {
             target,
             pools,
+            addresses: None,
+            on_connect: self.on_connect.clone(),
+        }
+    }
+
+    /// This peer for one client of a service with the PROXY protocol. It has only the connections that name this client.
+    pub(super) fn for_client(&self, client: &exchange::Client) -> Self {
+        let addresses = announce::addresses_of(client);
+        Self {
+            target: self.target.clone(),
+            pools: self.pools.of_client(addresses.map(announce::sharing)),
+            addresses,
             on_connect: self.on_connect.clone(),
         }
     }
 
     /// Whether a client has its own idle connection to this peer.
     pub(super) fn has_connection_of(&self, client: &Connection) -> bool {
-        owned::owns::<http1::H1>(client, self.pools.id)
+        owned::owns::<http1::H1>(client, self.pools.id.endpoint)
     }
 }

@@ -4,7 +4,7 @@ use super::connect::{self, in_time};
 use super::http1::H1;
 use super::http2::{self, Reuse};
 use super::pool::Reusable;
-use super::{Client, Peer};
+use super::{Client, Peer, announce};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::upstream::config::Protocol;
@@ -76,7 +76,8 @@ impl Client {
         let connect = |protocol: Protocol| {
             let (target, tls) = (peer.target.clone(), self.tls.clone());
             let addresses = addresses.clone();
-            async move { connect::connect(&target, addresses, protocol, &tls).await }
+            let header = announce::header(self.proxy_protocol, peer.addresses);
+            async move { connect::connect(&target, addresses, protocol, &tls, &header).await }
         };
         let opening = async {
             let pools = &peer.pools;

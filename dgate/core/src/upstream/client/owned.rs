@@ -6,6 +6,7 @@
 //! the upstream connection is closed after the response.
 
 use crate::exchange::Connection;
+use crate::proxy_protocol::Addresses;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 
@@ -28,8 +29,16 @@ impl Owner {
     }
 }
 
+/// The pools that a connection is from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct PoolId {
+    pub(super) endpoint: u64,
+    /// The client that it has named with the PROXY protocol. A trusted proxy sends several over one connection.
+    pub(super) client: Option<Addresses>,
+}
+
 /// The idle upstream connections of one client connection, with the ids of their pools.
-struct Owned<C>(Mutex<Vec<(u64, Box<C>)>>);
+struct Owned<C>(Mutex<Vec<(PoolId, Box<C>)>>);
 
 impl<C> Default for Owned<C> {
     fn default() -> Self {
@@ -39,31 +48,31 @@ impl<C> Default for Owned<C> {
 
 /// Keeps an idle connection for its owner.
 #[cold]
-pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: u64, connection: Box<C>) {
+pub(super) fn keep<C: Send + 'static>(owner: &Connection, pool: &PoolId, connection: Box<C>) {
     owner.with(true, |owned: &Owned<C>| {
         let mut owned = owned.0.lock();
-        owned.retain(|(other, _)| *other != pool);
+        owned.retain(|(other, _)| other != pool);
         if owned.len() >= MOST {
             owned.remove(0);
         }
-        owned.push((pool, connection));
+        owned.push((*pool, connection));
     });
 }
 
 /// Takes the client's idle connection to an endpoint.
 #[cold]
-pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: u64) -> Option<Box<C>> {
+pub(super) fn take<C: Send + 'static>(owner: &Connection, pool: &PoolId) -> Option<Box<C>> {
     owner.with(false, |owned: &Owned<C>| {
         let mut owned = owned.0.lock();
-        let at = owned.iter().position(|(other, _)| *other == pool)?;
+        let at = owned.iter().position(|(other, _)| other == pool)?;
         Some(owned.remove(at).1)
     })?
 }
 
 /// Whether the client has an idle connection to an endpoint.
 #[cold]
-pub(super) fn owns<C: Send + 'static>(owner: &Connection, pool: u64) -> bool {
-    let owns = |owned: &Owned<C>| owned.0.lock().iter().any(|(other, _)| *other == pool);
+pub(super) fn owns<C: Send + 'static>(owner: &Connection, endpoint: u64) -> bool {
+    let owns = |owned: &Owned<C>| owned.0.lock().iter().any(|(id, _)| id.endpoint == endpoint);
     owner.with(false, owns).unwrap_or_default()
 }
 

@@ -3,11 +3,16 @@
 //! An HTTP/1.1 connection has no task of its own. The task of the request polls it, so a response needs no wake-up
 //! between tasks. Nothing polls an idle connection. If the upstream closes it, the next request or the sweep notices.
 //! HTTP/2 connections are tasks, because several requests share them.
+//!
+//! With the PROXY protocol, a connection serves only the client that it has named. A worker then has separate pools for
+//! each of its latest clients.
 
 use super::http2;
-use super::owned::{self, Owner};
+use super::owned::{self, Owner, PoolId};
 use crate::exchange::Connection;
+use crate::proxy_protocol::Addresses;
 use crate::upstream::config::Limits;
+use indexmap::IndexMap;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,6 +27,11 @@ use tokio::time::Instant;
 
 /// Maximum number of connections per endpoint and worker that are being opened without a request.
 const MAX_SPARE: usize = 1024;
+/// With the PROXY protocol, the maximum number of clients per endpoint and worker whose connections are kept. Most
+/// clients do not return, and their idle connections would fill the upstream.
+const MAX_CLIENTS: usize = 256;
+/// The number of idle connections that each of these clients may have at least, if `max_idle` allows it.
+const MIN_PER_CLIENT: usize = 8;
 /// Upstreams close idle connections only after some time, so a connection that was used more recently needs no system
 /// call to check whether it is still open.
 const FRESH: Duration = Duration::from_millis(100);
@@ -71,10 +81,15 @@ pub(super) trait Reusable: Send + 'static {
 
 /// The pools of one endpoint.
 pub(super) struct Pools<C> {
-    pub(super) id: u64,
+    pub(super) id: PoolId,
     pub(super) limits: Limits,
     workers: Box<[Pool<C>]>,
     sweeping: AtomicBool,
+    learned: Arc<Learned>,
+}
+
+/// The HTTP/2 features that an endpoint does not support. The pools of all its clients share this.
+struct Learned {
     made: Instant,
     /// Until then, the endpoint gets only HTTP/1.1 requests. In milliseconds since `made`.
     http1_until: AtomicU64,
@@ -87,6 +102,8 @@ struct Pool<C> {
     /// Each connection that is being opened without a request holds a clone.
     spare: Arc<()>,
     http2: Arc<http2::Connections>,
+    /// The pools of clients, the least recently used first.
+    clients: Mutex<IndexMap<Option<Addresses>, Arc<Pools<C>>>>,
 }
 
 struct Http1<C> {
@@ -100,7 +117,19 @@ struct Http1<C> {
 impl<C: Reusable> Pools<C> {
     pub(super) fn new(limits: Limits) -> Arc<Self> {
         static IDS: AtomicU64 = AtomicU64::new(0);
-        let count = WORKERS.load(Relaxed) + SIDE_THREADS;
+        let id = PoolId {
+            endpoint: IDS.fetch_add(1, Relaxed),
+            client: None,
+        };
+        let learned = Arc::new(Learned {
+            made: Instant::now(),
+            http1_until: AtomicU64::new(0),
+            alone_until: AtomicU64::new(0),
+        });
+        Self::with(id, limits, WORKERS.load(Relaxed) + SIDE_THREADS, learned)
+    }
+
+    fn with(id: PoolId, limits: Limits, workers: usize, learned: Arc<Learned>) -> Arc<Self> {
         let pool = |_| Pool {
             h1: Mutex::new(Http1 {
                 idle: Vec::new(),
@@ -108,46 +137,76 @@ impl<C: Reusable> Pools<C> {
             }),
             spare: Arc::default(),
             http2: Arc::new(http2::Connections::new(limits.head)),
+            clients: Mutex::default(),
         };
         Arc::new(Self {
-            id: IDS.fetch_add(1, Relaxed),
+            id,
             limits,
-            workers: (0..count).map(pool).collect(),
+            workers: (0..workers).map(pool).collect(),
             sweeping: AtomicBool::new(false),
-            made: Instant::now(),
-            http1_until: AtomicU64::new(0),
-            alone_until: AtomicU64::new(0),
+            learned,
         })
+    }
+
+    /// The pools of one client on this worker. The clients share `max_idle` in equal parts. A new one displaces the
+    /// least recently used one, whose connections close when its requests have ended.
+    pub(super) fn of_client(&self, client: Option<Addresses>) -> Arc<Self> {
+        let mut clients = self.mine().clients.lock();
+        if let Some((at, _, known)) = clients.get_full(&client) {
+            let (known, last) = (known.clone(), clients.len() - 1);
+            clients.move_index(at, last);
+            return known;
+        }
+        let most = match self.limits.idle {
+            // HTTP/2 connections are still kept.
+            0 => MAX_CLIENTS,
+            idle => (idle / MIN_PER_CLIENT).clamp(1, MAX_CLIENTS),
+        };
+        let limits = Limits {
+            idle: self.limits.idle / most,
+            ..self.limits
+        };
+        let new = Self::with(
+            PoolId { client, ..self.id },
+            limits,
+            1,
+            self.learned.clone(),
+        );
+        clients.insert(client, new.clone());
+        let displaced = (clients.len() > most).then(|| clients.shift_remove_index(0));
+        drop(clients);
+        drop(displaced);
+        new
     }
 
     /// Uses only HTTP/1.1 for a while. Not forever, because an upstream may require it only for some paths.
     pub(super) fn prefer_http1(&self) {
-        self.http1_until.store(self.in_a_while(), Relaxed);
+        self.learned.http1_until.store(self.in_a_while(), Relaxed);
     }
 
     /// Records that the endpoint closes HTTP/2 connections after one request. An upload on a shared connection could
     /// then not be repeated.
     pub(super) fn prefer_alone(&self) {
-        self.alone_until.store(self.in_a_while(), Relaxed);
+        self.learned.alone_until.store(self.in_a_while(), Relaxed);
     }
 
     /// Whether HTTP/2 uploads get their own connections.
     pub(super) fn prefers_alone(&self, now: Instant) -> bool {
-        self.is_before(&self.alone_until, now)
+        self.is_before(&self.learned.alone_until, now)
     }
 
     fn in_a_while(&self) -> u64 {
-        (self.made.elapsed() + A_WHILE).as_millis() as u64
+        (self.learned.made.elapsed() + A_WHILE).as_millis() as u64
     }
 
     fn is_before(&self, until: &AtomicU64, now: Instant) -> bool {
         let until = until.load(Relaxed);
-        until > 0 && (now.saturating_duration_since(self.made).as_millis() as u64) < until
+        until > 0 && (now.saturating_duration_since(self.learned.made).as_millis() as u64) < until
     }
 
     /// Whether the endpoint gets only HTTP/1.1 requests.
     pub(super) fn prefers_http1(&self, now: Instant) -> bool {
-        self.is_before(&self.http1_until, now)
+        self.is_before(&self.learned.http1_until, now)
     }
 
     fn mine(&self) -> &Pool<C> {
@@ -163,7 +222,7 @@ impl<C: Reusable> Pools<C> {
         once: Option<Instant>,
     ) -> Option<Box<C>> {
         loop {
-            let owned = owner.and_then(|owner| owned::take(owner, self.id));
+            let owned = owner.and_then(|owner| owned::take(owner, &self.id));
             let mut h1: Box<C> = match owned {
                 Some(h1) => h1,
                 None => self.mine().h1.lock().idle.pop()?,
@@ -202,7 +261,7 @@ impl<C: Reusable> Pools<C> {
         match h1.owner() {
             Owner::Anyone if self.limits.idle == 0 => return,
             Owner::Anyone => {}
-            Owner::Client(owner) => return owned::keep(&owner.clone(), self.id, h1),
+            Owner::Client(owner) => return owned::keep(&owner.clone(), &self.id, h1),
             Owner::Nobody => return,
         }
         let mut kept = self.mine().h1.lock();

@@ -1,0 +1,74 @@
+//! The fuzz target for headers of the PROXY protocol. The input is the start of a connection.
+
+use super::{Addresses, MAX_HEADER, Parsed, V1, V2, parse, write_v1, write_v2};
+use crate::fuzz::{FuzzTarget, cuts};
+
+/// The target `proxy_protocol`.
+pub const TARGET: FuzzTarget = FuzzTarget {
+    name: "proxy_protocol",
+    check,
+    seeds: &[
+        b"PROXY TCP4 192.0.2.1 198.51.100.1 4000 443\r\nGET / HTTP/1.1\r\n",
+        b"PROXY TCP6 2001:db8::1 ::ffff:192.0.2.1 65535 0\r\n",
+        b"PROXY TCP6 ::ffff:192.0.2.1 2001:db8::1 1 2\r\n",
+        b"PROXY UNKNOWN a b\r\n",
+        b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0POST",
+        b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x11\xc0\0\x02\x01\x0a\0\0\x01\x0f\xa0\x01\xbb\x04\0\x02\0\0\x16\x03",
+        b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x240123456789abcdef0123456789abcdefport",
+    ],
+    words: &[
+        V1, V2, b"\r\n", b" ", b":", b".", b"0", b"9", b"\0", b"\x03\0\x04", b"\x21", b"\xff",
+    ],
+};
+
+fn check(input: &[u8]) {
+    let whole = parse(input);
+    let is_open = |parsed| matches!(parsed, Ok(Parsed::Undecided | Parsed::Partial));
+    assert!(input.len() < MAX_HEADER || !is_open(whole));
+    for reads in cuts(input) {
+        let mut seen = 0;
+        for read in reads {
+            seen += read.len();
+            let early = parse(&input[..seen]);
+            assert!(is_open(early) || early == whole, "reads do not matter");
+            // The reader takes these bytes from the connection.
+            if early == Ok(Parsed::Partial) {
+                assert!(!matches!(whole, Ok(Parsed::Absent | Parsed::Undecided)));
+                assert!(!matches!(whole, Ok(Parsed::Header(_, length)) if length <= seen));
+            }
+        }
+    }
+    if let Ok(Parsed::Header(addresses, length)) = whole {
+        assert_eq!(parse(&input[..length]), whole);
+        survives_writing(addresses);
+    }
+}
+
+fn survives_writing(addresses: Option<Addresses>) {
+    let sent = addresses.map(Addresses::in_one_family);
+    let expected = sent.map(|sent| Addresses::new(sent.source, sent.destination));
+    assert_eq!(
+        expected.map(|one| one.source),
+        addresses.map(|one| one.source)
+    );
+    for header in [write_v1(addresses), write_v2(addresses)] {
+        assert_eq!(parse(&header), Ok(Parsed::Header(expected, header.len())));
+    }
+}
+
+#[test]
+fn properties_hold_for_mutations() {
+    TARGET.check_mutations(10_000);
+}
+
+#[test]
+fn random_addresses_survive_writing() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut address = || match rng.bool() {
+        true => (rng.u32(..).to_be_bytes(), rng.u16(..)).into(),
+        false => ((rng.u128(..) >> rng.u8(..128)).to_be_bytes(), rng.u16(..)).into(),
+    };
+    for _ in 0..2_000 {
+        survives_writing(Some(Addresses::new(address(), address())));
+    }
+}

@@ -1,0 +1,235 @@
+//! Reads and writes the header of the [PROXY protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt),
+//! with which a proxy names its client at the start of a connection. Version 1 is a line of text, and version 2 is binary.
+//!
+//! ```
+//! use dgate_core::proxy_protocol::{Parsed, parse, write_v1};
+//! let line = b"PROXY TCP4 192.0.2.1 198.51.100.1 4000 443\r\n";
+//! let Ok(Parsed::Header(addresses, length)) = parse(line) else { panic!() };
+//! assert_eq!(length, line.len());
+//! assert_eq!(write_v1(addresses), line);
+//! ```
+
+#[cfg(any(test, dgate_fuzz))]
+pub mod fuzz;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// Maximum size of a header, as in nginx. Those of cloud load balancers have about 100 bytes.
+pub const MAX_HEADER: usize = 4096;
+/// The first bytes of version 1.
+pub const V1: &[u8] = b"PROXY ";
+/// The first bytes of version 2.
+pub const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+
+/// Maximum size of a line with its end.
+const V1_LINE: usize = 107;
+/// The signature, the command, the family, and the length of the rest.
+const V2_FIXED: usize = 16;
+/// The commands of version 2, with the version in their upper half.
+const LOCAL: u8 = 0x20;
+const PROXY: u8 = 0x21;
+/// The type of the field with the checksum.
+const CRC32C: u8 = 0x03;
+
+/// The ends of the client's connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Addresses {
+    /// The client.
+    pub source: SocketAddr,
+    /// The address to which the client has connected.
+    pub destination: SocketAddr,
+}
+
+impl Addresses {
+    /// Converts IPv4-mapped addresses to IPv4.
+    pub fn new(source: SocketAddr, destination: SocketAddr) -> Self {
+        let canonical = |at: SocketAddr| SocketAddr::new(at.ip().to_canonical(), at.port());
+        Self {
+            source: canonical(source),
+            destination: canonical(destination),
+        }
+    }
+
+    /// A header has one family. It is that of the client, because some servers reject a mapped source.
+    fn in_one_family(mut self) -> Self {
+        match (self.source.ip(), self.destination.ip()) {
+            (IpAddr::V4(_), IpAddr::V6(_)) => self.destination.set_ip(Ipv4Addr::UNSPECIFIED.into()),
+            (IpAddr::V6(_), IpAddr::V4(ip)) => self.destination.set_ip(ip.to_ipv6_mapped().into()),
+            _ => {}
+        }
+        self
+    }
+}
+
+/// What the first bytes of a connection are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parsed {
+    /// They may become a header or something else, such as `P` of `POST`.
+    Undecided,
+    /// They are no header.
+    Absent,
+    /// They are the start of a header.
+    Partial,
+    /// They begin with a header of this length. That of a health check has no addresses.
+    Header(Option<Addresses>, usize),
+}
+
+/// Why a header is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum InvalidHeader {
+    #[error("the header is longer than {0} bytes")]
+    TooLong(usize),
+    #[error("the line is not `PROXY TCP4|TCP6 SOURCE DESTINATION PORT PORT` or `PROXY UNKNOWN`")]
+    Line,
+    #[error("the header has an unknown version, command or address family")]
+    Unknown,
+    #[error("the header is shorter than its fields")]
+    Short,
+    #[error("the checksum of the header is wrong")]
+    Checksum,
+}
+
+/// Parses the first bytes of a connection. [`MAX_HEADER`] bytes are always enough.
+///
+/// # Errors
+/// They begin like a header, but are not a valid one.
+pub fn parse(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
+    if bytes.starts_with(V1) {
+        parse_v1(bytes)
+    } else if bytes.starts_with(V2) {
+        parse_v2(bytes)
+    } else if V1.starts_with(bytes) || V2.starts_with(bytes) {
+        Ok(Parsed::Undecided)
+    } else {
+        Ok(Parsed::Absent)
+    }
+}
+
+fn parse_v1(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
+    let Some(end) = bytes.iter().take(V1_LINE).position(|byte| *byte == b'\n') else {
+        return match bytes.len() < V1_LINE {
+            true => Ok(Parsed::Partial),
+            false => Err(InvalidHeader::TooLong(V1_LINE)),
+        };
+    };
+    let line = bytes[V1.len()..end].strip_suffix(b"\r");
+    let line = line.and_then(|line| str::from_utf8(line).ok());
+    let mut words = line.ok_or(InvalidHeader::Line)?.split(' ');
+    let addresses = match words.next() {
+        Some("UNKNOWN") => None,
+        // The family is not checked, because nginx writes lines with one address of each.
+        Some("TCP4" | "TCP6") => Some(addresses_v1(words).ok_or(InvalidHeader::Line)?),
+        _ => return Err(InvalidHeader::Line),
+    };
+    Ok(Parsed::Header(addresses, end + 1))
+}
+
+fn addresses_v1<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<Addresses> {
+    let ips: [IpAddr; 2] = [words.next()?.parse().ok()?, words.next()?.parse().ok()?];
+    let mut with_port = |ip| {
+        let port = words.next().filter(|port| !port.starts_with('+'))?;
+        Some(SocketAddr::new(ip, port.parse().ok()?))
+    };
+    let addresses = Addresses::new(with_port(ips[0])?, with_port(ips[1])?);
+    words.next().is_none().then_some(addresses)
+}
+
+fn parse_v2(bytes: &[u8]) -> Result<Parsed, InvalidHeader> {
+    let Some(&[command, family, high, low]) = bytes.get(V2.len()..V2_FIXED) else {
+        return Ok(Parsed::Partial);
+    };
+    let length = V2_FIXED + usize::from(u16::from_be_bytes([high, low]));
+    if !matches!(command, LOCAL | PROXY) {
+        return Err(InvalidHeader::Unknown);
+    }
+    if length > MAX_HEADER {
+        return Err(InvalidHeader::TooLong(MAX_HEADER));
+    }
+    let Some(header) = bytes.get(..length) else {
+        return Ok(Parsed::Partial);
+    };
+    // The upper half is the address family. The lower one is unspecified, a stream or datagrams.
+    let (addresses, fields) = match (family >> 4, family & 0xf) {
+        // AWS names a family in health checks, but no addresses.
+        _ if command == LOCAL => return Ok(Parsed::Header(None, length)),
+        (4.., _) | (_, 3..) => return Err(InvalidHeader::Unknown),
+        (1, 1..) => addresses_v2::<4>(&header[V2_FIXED..]).ok_or(InvalidHeader::Short)?,
+        (2, 1..) => addresses_v2::<16>(&header[V2_FIXED..]).ok_or(InvalidHeader::Short)?,
+        // Unix sockets have no address that the gateway could use.
+        _ => return Ok(Parsed::Header(None, length)),
+    };
+    check_fields(header, fields)?;
+    Ok(Parsed::Header(Some(addresses), length))
+}
+
+/// Reads two addresses of `N` bytes and their ports. Returns the rest too.
+fn addresses_v2<const N: usize>(bytes: &[u8]) -> Option<(Addresses, &[u8])>
+where
+    IpAddr: From<[u8; N]>,
+{
+    let (source, rest) = bytes.split_first_chunk::<N>()?;
+    let (destination, rest) = rest.split_first_chunk::<N>()?;
+    let (source_port, rest) = rest.split_first_chunk()?;
+    let (destination_port, rest) = rest.split_first_chunk()?;
+    let at =
+        |ip: &[u8; N], port: &[u8; 2]| SocketAddr::new((*ip).into(), u16::from_be_bytes(*port));
+    let addresses = Addresses::new(at(source, source_port), at(destination, destination_port));
+    Some((addresses, rest))
+}
+
+/// Checks the lengths of the fields (TLVs) at the end of a header, and its checksum if it has one.
+fn check_fields(header: &[u8], mut fields: &[u8]) -> Result<(), InvalidHeader> {
+    while !fields.is_empty() {
+        let (&[kind, high, low], rest) = fields
+            .split_first_chunk::<3>()
+            .ok_or(InvalidHeader::Short)?;
+        let (before, length) = (header.len() - rest.len(), u16::from_be_bytes([high, low]));
+        let (value, after) = (rest.split_at_checked(length.into())).ok_or(InvalidHeader::Short)?;
+        if kind == CRC32C && value != crc32c([&header[..before], &[0; 4], after]).to_be_bytes() {
+            return Err(InvalidHeader::Checksum);
+        }
+        fields = after;
+    }
+    Ok(())
+}
+
+/// The checksum of RFC 4960, appendix B.
+fn crc32c(parts: [&[u8]; 3]) -> u32 {
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
+    let add = |crc: u32, byte: &u8| (0..8).fold(crc ^ u32::from(*byte), shift);
+    !parts.into_iter().flatten().fold(!0, add)
+}
+
+/// The header of version 1. Without addresses, it is `UNKNOWN`.
+pub fn write_v1(addresses: Option<Addresses>) -> Vec<u8> {
+    let Some(addresses) = addresses.map(Addresses::in_one_family) else {
+        return b"PROXY UNKNOWN\r\n".to_vec();
+    };
+    let (from, to) = (addresses.source, addresses.destination);
+    let family = if from.is_ipv4() { "TCP4" } else { "TCP6" };
+    let (from_port, to_port) = (from.port(), to.port());
+    let (from, to) = (from.ip(), to.ip());
+    format!("PROXY {family} {from} {to} {from_port} {to_port}\r\n").into_bytes()
+}
+
+/// The header of version 2. Without addresses, it is `LOCAL`.
+pub fn write_v2(addresses: Option<Addresses>) -> Vec<u8> {
+    let Some(addresses) = addresses.map(Addresses::in_one_family) else {
+        return [V2, &[LOCAL, 0, 0, 0]].concat();
+    };
+    let both = [addresses.source, addresses.destination];
+    let (family, length) = match addresses.source.is_ipv4() {
+        true => (0x11, 12),
+        false => (0x21, 36),
+    };
+    let mut header = [V2, &[PROXY, family, 0, length]].concat();
+    for address in both {
+        match address.ip() {
+            IpAddr::V4(ip) => header.extend(ip.octets()),
+            IpAddr::V6(ip) => header.extend(ip.octets()),
+        }
+    }
+    header.extend(both.iter().flat_map(|address| address.port().to_be_bytes()));
+    header
+}

@@ -1,0 +1,38 @@
+//! Tells an upstream the address of the client with the PROXY protocol.
+//!
+//! The header is sent once, at the start of a connection. Each client therefore has [its own pools](super::pool), and
+//! an attempt gets a [`Peer`](super::Peer) with only these.
+
+use crate::exchange::{Client, Connection};
+use crate::proxy_protocol::{Addresses, write_v1, write_v2};
+use crate::upstream::config::ProxyProtocol;
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// The addresses that a header has for this client. `None` for a request of the gateway itself.
+pub(super) fn addresses_of(client: &Client) -> Option<Addresses> {
+    let source = match (client.ip, client.peer) {
+        (Some(ip), Some(peer)) if ip == peer.ip() => peer,
+        // A trusted proxy reports no port.
+        (Some(ip), _) => SocketAddr::new(ip, 0),
+        (None, peer) => peer?,
+    };
+    let destination = client.connection.as_ref().and_then(Connection::destination);
+    let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    Some(Addresses::new(source, destination.unwrap_or(unknown)))
+}
+
+/// What requests must have in common to share a connection. The client's port is left out, because a client that opens
+/// a connection for each request would otherwise leave an idle upstream connection behind each time.
+pub(super) fn sharing(mut addresses: Addresses) -> Addresses {
+    addresses.source.set_port(0);
+    addresses
+}
+
+/// The first bytes of a connection.
+pub(super) fn header(version: ProxyProtocol, addresses: Option<Addresses>) -> Vec<u8> {
+    match version {
+        ProxyProtocol::None => Vec::new(),
+        ProxyProtocol::V1 => write_v1(addresses),
+        ProxyProtocol::V2 => write_v2(addresses),
+    }
+}

@@ -1,0 +1,142 @@
+//! The PROXY protocol on listeners. A load balancer in `proxy.proxy_protocol` may begin a connection with a header that
+//! names its client. TLS and HTTP then get the connection with the addresses of that client.
+//!
+//! Only the header is taken from the socket, so they need no buffer for what follows it.
+
+use super::Host;
+use super::acceptor::{Accepted, Address, Bounds, Listener};
+use super::conn::first_byte;
+use super::drain::Drain;
+use super::info::ConnLimits;
+use super::report::{About, Reason};
+use dgate_core::BoxError;
+use dgate_core::proxy_protocol::{Addresses, MAX_HEADER, Parsed, V2, parse};
+use socket2::SockRef;
+use std::io;
+use std::mem::MaybeUninit;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, Interest};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The number of bytes that are looked at first. Usual headers are shorter.
+const USUAL: usize = 256;
+const CUT: &str = "the connection ended within the header";
+
+/// Accepts connections until the drain, and passes them to `serve`: those of load balancers after their header, and the
+/// others at once.
+pub(super) async fn accept(
+    listener: Listener,
+    drain: Drain,
+    bounds: Arc<Bounds>,
+    host: impl Host,
+    serve: impl Fn(Accepted) + Send + Sync + 'static,
+) {
+    let serve = Arc::new(serve);
+    let listen = Arc::new(listener.address().clone());
+    let each = |accepted: Accepted| {
+        if !accepted.is_load_balancer {
+            return serve(accepted);
+        }
+        let (serve, listen, limits) = (serve.clone(), listen.clone(), host.limits());
+        tokio::spawn(async move {
+            if let Some(accepted) = identify(accepted, &listen, limits).await {
+                serve(accepted);
+            }
+        });
+    };
+    let is_load_balancer = |ip| host.is_load_balancer(ip);
+    listener.accept(drain, bounds, is_load_balancer, each).await;
+}
+
+/// Gives a connection the addresses in its header, and counts it for its client. `None` if it is not served.
+async fn identify(
+    mut accepted: Accepted,
+    listen: &Address,
+    limits: ConnLimits,
+) -> Option<Accepted> {
+    let peer = accepted.peer.socket_addr();
+    let [idle, head] =
+        [limits.idle_timeout, limits.header_timeout].map(|limit| limit.unwrap_or(Duration::MAX));
+    // AWS sends the header only with the first bytes of the client, so a silent connection is an idle one.
+    let first = first_byte(&accepted.stream, &accepted.guard, &accepted.permit, peer);
+    timeout(idle, first).await.ok()??;
+    let late = |_| Err("the header did not end within `header_timeout`".into());
+    let header = timeout(head, take_header(&mut accepted.stream)).await;
+    match header.unwrap_or_else(late) {
+        Ok(Some(addresses)) => {
+            accepted.peer = Address::Tcp(addresses.source);
+            accepted.local = Address::Tcp(addresses.destination);
+        }
+        Ok(None) => {}
+        // Health checks often end with a reset.
+        Err(error) if error.is::<io::Error>() => return None,
+        Err(error) => {
+            Reason::ProxyHeader.report(About {
+                client: Some(peer),
+                listen: Some(listen),
+                error: Some(&error),
+                ..About::default()
+            });
+            return None;
+        }
+    }
+    let client = accepted.peer.socket_addr();
+    accepted.permit.count(client, listen).then_some(accepted)
+}
+
+/// Takes the header from the socket if there is one, and returns its addresses if it has some.
+async fn take_header(stream: &mut TcpStream) -> Result<Option<Addresses>, BoxError> {
+    let (mut bytes, mut taken) = (vec![0; USUAL], 0);
+    loop {
+        let seen = taken + stream.peek(&mut bytes[taken..]).await?;
+        match parse(&bytes[..seen])? {
+            Parsed::Absent => return Ok(None),
+            Parsed::Header(addresses, length) => {
+                stream.read_exact(&mut bytes[taken..length]).await?;
+                return Ok(addresses);
+            }
+            // These bytes may belong to a request, so they stay in the socket.
+            Parsed::Undecided if has_more_than(stream, seen).await? => {}
+            Parsed::Undecided => return Ok(None),
+            Parsed::Partial if seen == taken => return Err(CUT.into()),
+            Parsed::Partial => {
+                taken += stream.read_exact(&mut bytes[taken..seen]).await?;
+                bytes.resize(MAX_HEADER, 0);
+            }
+        }
+    }
+}
+
+/// Waits until the socket has more than the `known` bytes of a signature. Returns `false` if the peer closes before.
+async fn has_more_than(stream: &TcpStream, known: usize) -> io::Result<bool> {
+    loop {
+        let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
+        // After `WouldBlock`, the socket is not ready until further bytes arrive.
+        let look = || match SockRef::from(stream).peek(&mut [MaybeUninit::uninit(); V2.len()])? {
+            seen if seen > known || is_closed => Ok(seen > known),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        };
+        match stream.try_io(Interest::READABLE, look) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            result => return result,
+        }
+    }
+}
+
+/// Whether a connection begins with a header instead of its TLS handshake. That is reported.
+#[cfg(feature = "tls")]
+pub(super) fn precedes_tls(stream: &TcpStream, first: u8, peer: &Address) -> bool {
+    use dgate_core::proxy_protocol::V1;
+    use futures_util::FutureExt;
+
+    let mut start = [0; V2.len()];
+    let found = (first == V1[0] || first == V2[0])
+        && stream.peek(&mut start).now_or_never().is_some()
+        && (start.starts_with(V1) || start == V2);
+    if found {
+        Reason::ProxyUnlisted.report_for(peer.socket_addr());
+    }
+    found
+}

@@ -1,0 +1,46 @@
+//! Challenges that pass a load balancer with the PROXY protocol.
+
+use super::World;
+use dgate_tests::process::Reserved;
+use serde_json::json;
+use std::net::SocketAddr;
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+
+async fn relay(listener: TcpListener, gateway: SocketAddr) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        tokio::spawn(async move {
+            let mut server = TcpStream::connect(gateway).await?;
+            let header = b"PROXY TCP4 192.0.2.1 198.51.100.1 4000 443\r\n";
+            server.write_all(header).await?;
+            copy_bidirectional(&mut client, &mut server).await
+        });
+    }
+}
+
+/// Returns the number of orders that the certificate has taken.
+async fn order(reaches_http: bool) -> usize {
+    let mut world = World::with(json!(["shop.test"]), reaches_http, json!({})).await;
+    let behind = [Reserved::any(), Reserved::any()];
+    for (front, back) in world.ports.iter().zip(&behind) {
+        let listener = TcpListener::bind(front.addr()).await.unwrap();
+        tokio::spawn(relay(listener, back.addr()));
+    }
+    let proxy = &mut world.config["proxy"];
+    proxy["listen"] = json!(behind[0].addr());
+    proxy["tls"]["listen"] = json!(behind[1].addr());
+    proxy["proxy_protocol"] = json!(["127.0.0.1/32"]);
+    world.start();
+    world.served("shop.test").await;
+    world.pebble.ordered().len()
+}
+
+#[tokio::test]
+async fn http_challenges_pass_a_load_balancer() {
+    assert_eq!(order(true).await, 1);
+}
+
+#[tokio::test]
+async fn tls_challenges_pass_a_load_balancer() {
+    order(false).await;
+}

@@ -1,0 +1,326 @@
+//! Headers from load balancers.
+
+use super::{GET, begun, line, v2};
+use dgate_tests::client::{Conn, DEADLINE, ask, get, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::process::{Place, Process};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
+
+/// From 192.0.2.1:4000 to 198.51.100.1:443.
+const IPV4: &[u8] = b"\xc0\0\x02\x01\xc6\x33\x64\x01\x0f\xa0\x01\xbb";
+
+fn config(upstream: &TestUpstream, mut proxy: Value) -> Value {
+    if proxy["proxy_protocol"].is_null() {
+        proxy["proxy_protocol"] = json!(["127.0.0.1/32"]);
+    }
+    proxy["workers"] = 1.into();
+    json!({"proxy": proxy, "resources": proxy_to(upstream.url())})
+}
+
+fn behind(proxy: Value) -> (TestUpstream, TestGateway) {
+    let upstream = TestUpstream::echo();
+    let gateway = TestGateway::configured(proxy_to(upstream.url()), config(&upstream, proxy));
+    (upstream, gateway)
+}
+
+/// A header of the last request.
+fn told(upstream: &TestUpstream, name: &str) -> String {
+    let requests = upstream.requests();
+    requests.last().unwrap().header(name).unwrap().to_owned()
+}
+
+fn ipv6(source: &str, destination: &str) -> Vec<u8> {
+    let octets = |ip: &str| ip.parse::<std::net::Ipv6Addr>().unwrap().octets();
+    [&octets(source)[..], &octets(destination), &IPV4[8..]].concat()
+}
+
+fn with_fields(fields: &[u8]) -> Vec<u8> {
+    v2(0x21, 0x11, &[IPV4, fields].concat())
+}
+
+/// Sends the bytes so slowly that the gateway usually reads them one by one.
+async fn trickle(conn: &mut Conn, bytes: &[u8]) {
+    for byte in bytes {
+        conn.send([*byte]).await;
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_header_names_the_client_and_the_port() {
+    let (upstream, gateway) = behind(json!({}));
+    let (v4, v6) = ("192.0.2.1", "2001:db8::1");
+    let text = |line: &str| format!("PROXY {line} 4000 443\r\n").into_bytes();
+    let longest = "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff";
+    let padding = [&b"\x04\x0f\xe1"[..], &[0; 4065]].concat();
+    for (case, header, client) in [
+        ("v1", text("TCP4 192.0.2.1 198.51.100.1"), v4),
+        ("v1, IPv6", text("TCP6 2001:db8::1 2001:db8::2"), v6),
+        (
+            "v1, long",
+            text(&format!("TCP6 {longest} {longest}")),
+            longest,
+        ),
+        (
+            "v1, mapped",
+            text("TCP6 ::ffff:192.0.2.1 ::ffff:10.0.0.1"),
+            v4,
+        ),
+        (
+            "nginx mixes families",
+            text("TCP6 2001:db8::1 10.0.0.1"),
+            v6,
+        ),
+        ("and the other way", text("TCP4 192.0.2.1 2001:db8::2"), v4),
+        ("v2", with_fields(b""), v4),
+        ("v2, IPv6", v2(0x21, 0x21, &ipv6(v6, "::1")), v6),
+        (
+            "v2, mapped",
+            v2(0x21, 0x21, &ipv6("::ffff:192.0.2.1", "::1")),
+            v4,
+        ),
+        (
+            "AWS",
+            with_fields(b"\xea\0\x07\x01vpce-1\x04\0\x02\0\0"),
+            v4,
+        ),
+        ("Azure", with_fields(b"\xee\0\x05\x01\x33\0\0\x26"), v4),
+        ("an empty field", with_fields(b"\x04\0\0"), v4),
+        ("4096 bytes", with_fields(&padding), v4),
+    ] {
+        let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
+        assert_eq!(reply.status, 200, "{case}");
+        let seen = ["x-forwarded-for", "x-real-ip", "x-forwarded-port"].map(|n| told(&upstream, n));
+        assert_eq!(seen, [client, client, "443"], "{case}");
+    }
+}
+
+#[tokio::test]
+async fn health_checks_keep_the_address_of_the_load_balancer() {
+    let (upstream, gateway) = behind(json!({}));
+    for (case, header) in [
+        ("no header", Vec::new()),
+        ("an empty line", b"\r\n".to_vec()),
+        ("UNKNOWN", b"PROXY UNKNOWN\r\n".to_vec()),
+        (
+            "UNKNOWN with addresses",
+            b"PROXY UNKNOWN ::1 ::2 1 2\r\n".to_vec(),
+        ),
+        ("LOCAL", v2(0x20, 0, b"")),
+        ("LOCAL with addresses", v2(0x20, 0x11, IPV4)),
+        ("LOCAL with only a field", v2(0x20, 0x11, b"\x04\0\x01\0")),
+        ("no family", v2(0x21, 0, b"")),
+        ("unix sockets", v2(0x21, 0x31, &[b'a'; 216])),
+    ] {
+        let reply = ask(gateway.addr(), [&header[..], GET].concat()).await;
+        assert_eq!(reply.status, 200, "{case}");
+        assert_eq!(told(&upstream, "x-forwarded-for"), "127.0.0.1", "{case}");
+        let port = gateway.addr().port().to_string();
+        assert_eq!(told(&upstream, "x-forwarded-port"), port, "{case}");
+    }
+}
+
+#[tokio::test]
+async fn headers_and_requests_that_look_alike_may_arrive_in_pieces() {
+    let (upstream, gateway) = behind(json!({}));
+    let rest = &GET[3..];
+    for (start, rest, client) in [
+        (line("192.0.2.1").into_bytes(), GET, "192.0.2.1"),
+        (with_fields(b"\x04\0\x02\0\0"), GET, "192.0.2.1"),
+        (b"PROPFIND".to_vec(), rest, "127.0.0.1"),
+        (b"PUT".to_vec(), rest, "127.0.0.1"),
+        (b"\r\n\r\nGET".to_vec(), rest, "127.0.0.1"),
+    ] {
+        let mut conn = Conn::open(gateway.addr()).await;
+        trickle(&mut conn, &start).await;
+        conn.send(rest).await;
+        assert_eq!(conn.read_response().await.status, 200, "{start:?}");
+        assert_eq!(told(&upstream, "x-forwarded-for"), client);
+    }
+}
+
+#[tokio::test]
+async fn invalid_headers_close_the_connection() {
+    let (upstream, gateway) = behind(json!({}));
+    let text = |line: &str| format!("PROXY {line}").into_bytes();
+    for header in [
+        text("TCP4 192.0.2.1 198.51.100.1 4000\r\n"),
+        text("TCP4 192.0.2.1 198.51.100.1 4000 443 more\r\n"),
+        text("TCP4 192.0.2.1 198.51.100.1 65536 443\r\n"),
+        text("TCP4 192.0.2.1 198.51.100.1 +1 443\r\n"),
+        text("TCP4 shop.test 198.51.100.1 4000 443\r\n"),
+        text("TCP4 192.0.2.1 198.51.100.1 4000 443\n"),
+        text("UDP4 192.0.2.1 198.51.100.1 4000 443\r\n"),
+        text(&format!("UNKNOWN {}\r\n", "a".repeat(92))),
+        v2(0x11, 0x11, IPV4),
+        v2(0x22, 0x11, IPV4),
+        v2(0x21, 0x41, IPV4),
+        v2(0x21, 0x21, IPV4),
+        with_fields(b"\x04\0\x09\0"),
+        with_fields(b"\x03\0\x04\0\0\0\0"),
+        // Its length is enough to refuse it.
+        with_fields(&[0; 4069])[..16].to_vec(),
+    ] {
+        let mut conn = begun(gateway.addr(), [&header[..], GET].concat()).await;
+        assert_eq!(conn.read_to_close().await, b"", "{}", header.escape_ascii());
+    }
+    assert!(upstream.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_client_cannot_add_a_second_header() {
+    let (upstream, gateway) = behind(json!({}));
+    let both = line("192.0.2.1") + &line("10.0.0.1");
+    let reply = ask(gateway.addr(), [both.as_bytes(), GET].concat()).await;
+    assert_eq!((reply.status, upstream.requests().len()), (400, 0));
+}
+
+#[tokio::test]
+async fn silent_connections_and_slow_headers_have_a_time_limit() {
+    let limits = json!({"header_timeout": "100ms", "idle_timeout": "200ms"});
+    let (_upstream, gateway) = behind(json!({"limits": limits}));
+    let mut all = Vec::new();
+    for start in [&b""[..], b"PRO", b"PROXY TCP4 1", &with_fields(b"")[..20]] {
+        all.push(begun(gateway.addr(), start).await);
+    }
+    for mut conn in all {
+        assert_eq!(conn.read_to_close().await, b"");
+    }
+}
+
+#[tokio::test]
+async fn a_silent_connection_does_not_delay_the_shutdown() {
+    let (_upstream, mut gateway) = behind(json!({}));
+    let mut silent = Conn::open(gateway.addr()).await;
+    assert_eq!(get(gateway.addr(), "/").await.status, 200);
+    gateway.drain(Duration::from_secs(600));
+    assert_eq!(silent.read_to_close().await, b"");
+}
+
+#[tokio::test]
+async fn the_log_explains_cut_headers_and_ignores_tcp_checks() {
+    let upstream = TestUpstream::echo();
+    let gateway = Process::start(config(&upstream, json!({})));
+    Conn::open(gateway.addr()).await.reset();
+    for start in [Vec::new(), v2(0x20, 0, b""), b"PROXY TCP4 192.0".to_vec()] {
+        let mut conn = begun(gateway.addr(), start).await;
+        conn.finish().await;
+        assert_eq!(conn.read_to_close().await, b"");
+    }
+    let record = gateway.wait_for_line(r#""reason":"proxy_protocol""#);
+    assert!(record.contains("ended within the header"), "{record}");
+    let metrics = get(gateway.admin_addr(), "/metrics").await.text();
+    assert!(
+        metrics.contains("{reason=\"proxy_protocol\"} 1\n"),
+        "{metrics}"
+    );
+}
+
+#[tokio::test]
+async fn an_unlisted_peer_gets_400_until_a_reload_lists_it() {
+    let upstream = TestUpstream::echo();
+    let gateway = Process::start(config(&upstream, json!({"proxy_protocol": []})));
+    let requests =
+        [line("192.0.2.1").into_bytes(), with_fields(b"")].map(|h| [&h[..], GET].concat());
+    for request in &requests {
+        assert_eq!(ask(gateway.addr(), request).await.status, 400);
+    }
+    let record = gateway.wait_for_line(r#""reason":"proxy_protocol_unlisted""#);
+    assert!(record.contains("`proxy.proxy_protocol`") && record.contains("127.0.0.1"));
+    let metrics = get(gateway.admin_addr(), "/metrics").await.text();
+    assert!(metrics.contains("{reason=\"proxy_protocol_unlisted\"} 2\n"));
+    assert!(upstream.requests().is_empty());
+
+    gateway.reload(config(&upstream, json!({})));
+    let served = async || ask(gateway.addr(), &requests[0]).await.status == 200;
+    poll_until(DEADLINE, "the new list", served).await;
+    assert_eq!(told(&upstream, "x-forwarded-for"), "192.0.2.1");
+}
+
+#[tokio::test]
+async fn the_limit_per_address_counts_clients() {
+    let (_upstream, gateway) = behind(json!({"limits": {"max_connections_per_ip": 1}}));
+    let from =
+        async |client: &str| begun(gateway.addr(), [line(client).as_bytes(), GET].concat()).await;
+    let mut open = Vec::new();
+    for client in ["192.0.2.1", "192.0.2.2", "192.0.2.3"] {
+        let mut conn = from(client).await;
+        assert_eq!(conn.read_response().await.status, 200);
+        open.push(conn);
+    }
+    assert_eq!(from("192.0.2.1").await.read_to_close().await, b"");
+    assert_eq!(get(gateway.addr(), "/").await.status, 200);
+    open.clear();
+    let served = async || from("192.0.2.1").await.try_response().await.is_ok();
+    poll_until(DEADLINE, "a free place", served).await;
+}
+
+#[tokio::test]
+async fn trusted_proxies_are_compared_with_the_address_in_the_header() {
+    let (upstream, gateway) = behind(json!({"trusted_proxies": ["127.0.0.1/32", "10.0.0.0/8"]}));
+    for (peer, client) in [("192.0.2.1", "192.0.2.1"), ("10.0.0.1", "203.0.113.9")] {
+        let head = "GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: 203.0.113.9\r\n\r\n";
+        assert_eq!(ask(gateway.addr(), line(peer) + head).await.status, 200);
+        assert_eq!(told(&upstream, "x-real-ip"), client);
+    }
+}
+
+#[tokio::test]
+async fn access_rules_and_the_log_see_the_client() {
+    let upstream = TestUpstream::echo();
+    let rule = json!({"name": "ip-restriction", "config": {"deny": ["192.0.2.66"]}});
+    let mut config = config(&upstream, json!({"plugins": [rule]}));
+    config["log"] = json!({"format": "json", "access": true});
+    let gateway = Process::start(config);
+    for (client, status) in [("192.0.2.1", 200), ("192.0.2.66", 403)] {
+        let reply = ask(gateway.addr(), [line(client).as_bytes(), GET].concat()).await;
+        assert_eq!(reply.status, status);
+        gateway.wait_for_line(&format!("\"{client}\""));
+    }
+}
+
+#[tokio::test]
+async fn http2_follows_the_header() {
+    let (upstream, gateway) = behind(json!({}));
+    for (header, client) in [(with_fields(b""), "192.0.2.1"), (Vec::new(), "127.0.0.1")] {
+        let mut stream = TcpStream::connect(gateway.addr()).await.unwrap();
+        stream.write_all(&header).await.unwrap();
+        let (mut send, connection) = h2::client::handshake(stream).await.unwrap();
+        tokio::spawn(connection);
+        let request = http::Request::get("http://shop.test/").body(()).unwrap();
+        let response = send.send_request(request, true).unwrap().0.await.unwrap();
+        assert_eq!(response.status(), 200);
+        assert_eq!(told(&upstream, "x-forwarded-for"), client);
+    }
+}
+
+#[tokio::test]
+async fn the_peer_of_a_unix_socket_counts_as_loopback() {
+    let (upstream, gateway) = behind(json!({}));
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("proxy.sock");
+    let listen = [format!("unix:{}", path.display())];
+    let _server = dgate::server::Server::start(gateway.gateway(), &listen, 1).unwrap();
+    let mut stream = UnixStream::connect(&path).await.unwrap();
+    for piece in [line("192.0.2.1").as_bytes(), GET].concat().chunks(4) {
+        stream.write_all(piece).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(told(&upstream, "x-forwarded-for"), "192.0.2.1");
+}
+
+#[test]
+fn check_warns_about_a_list_with_all_addresses() {
+    let text = "version: 1\nproxy:\n  proxy_protocol: [0.0.0.0/0]\n";
+    let place = Place::new().file("open.yaml", text);
+    let done = place.run(&["check", "open.yaml"]);
+    let warning = "`proxy_protocol` contains all addresses";
+    assert!(done.stderr.contains(warning), "{done:?}");
+}

@@ -1,0 +1,28 @@
+//! The PROXY protocol: from load balancers, and to upstreams.
+
+mod incoming;
+mod outgoing;
+
+use dgate_tests::client::Conn;
+use std::net::SocketAddr;
+
+const GET: &[u8] = b"GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n";
+
+/// A header of version 2.
+fn v2(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(rest.len()).unwrap().to_be_bytes();
+    let signature: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+    [signature, &[command, family], &length, rest].concat()
+}
+
+/// The header of version 1 for a client that has connected to port 443.
+fn line(client: &str) -> String {
+    format!("PROXY TCP4 {client} 198.51.100.1 4000 443\r\n")
+}
+
+/// A connection that has begun with these bytes.
+async fn begun(gateway: SocketAddr, bytes: impl AsRef<[u8]>) -> Conn {
+    let mut conn = Conn::open(gateway).await;
+    conn.send(bytes).await;
+    conn
+}

@@ -1,0 +1,296 @@
+//! Headers to upstreams. The clients get their addresses from the PROXY protocol too.
+
+use super::{GET, begun, line, v2};
+use dgate::upstream::{ProxyProtocol, Upstream};
+use dgate_tests::client::{Conn, DEADLINE, ask, poll_until};
+use dgate_tests::gateway::{TestGateway, proxy_to};
+use dgate_tests::upstream::{ClosedPort, RawUpstream};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpListener;
+use tower::ServiceExt;
+
+/// An upstream for HTTP/1.1 and h2c that responds with the header of the connection.
+struct Naming {
+    url: String,
+    /// The header of each connection, and whether it is open.
+    connections: Arc<Mutex<Vec<(String, bool)>>>,
+}
+
+impl Naming {
+    async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let connections = Arc::<Mutex<Vec<_>>>::default();
+        let all = connections.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(Self::serve(BufReader::new(stream), all.clone()));
+            }
+        });
+        Self { url, connections }
+    }
+
+    async fn serve(
+        mut stream: BufReader<tokio::net::TcpStream>,
+        all: Arc<Mutex<Vec<(String, bool)>>>,
+    ) {
+        let mut header = String::new();
+        stream.get_ref().set_nodelay(true).unwrap();
+        stream.read_line(&mut header).await.unwrap();
+        let index = {
+            let mut all = all.lock().unwrap();
+            all.push((header.clone(), true));
+            all.len() - 1
+        };
+        let respond = hyper::service::service_fn(move |_: http::Request<Incoming>| {
+            std::future::ready(Ok::<_, Infallible>(http::Response::new(header.clone())))
+        });
+        let server = auto::Builder::new(TokioExecutor::new());
+        let _ = server.serve_connection(TokioIo::new(stream), respond).await;
+        all.lock().unwrap()[index].1 = false;
+    }
+
+    fn headers(&self) -> Vec<String> {
+        let all = self.connections.lock().unwrap();
+        all.iter().map(|(header, _)| header.clone()).collect()
+    }
+
+    fn open(&self) -> usize {
+        let all = self.connections.lock().unwrap();
+        all.iter().filter(|(_, open)| *open).count()
+    }
+}
+
+/// A route to a service with version 1, and with these fields.
+fn bundle(url: &str, fields: &Value) -> Value {
+    let mut bundle = proxy_to(url);
+    let service = bundle["services"][0].as_object_mut().unwrap();
+    service.insert("proxy_protocol".into(), "v1".into());
+    service.extend(fields.as_object().unwrap().clone());
+    bundle
+}
+
+fn serving(bundle: Value) -> TestGateway {
+    let (listed, trusted) = (["127.0.0.1/32"], ["10.0.0.0/8"]);
+    let proxy = json!({"workers": 1, "proxy_protocol": listed, "trusted_proxies": trusted});
+    TestGateway::configured(bundle, json!({"proxy": proxy}))
+}
+
+/// The response to a request on a new connection with this header.
+async fn named(gateway: &TestGateway, header: &str) -> String {
+    let reply = ask(gateway.addr(), [header.as_bytes(), GET].concat()).await;
+    reply.text()
+}
+
+/// A request that a trusted proxy has passed on.
+fn forwarded(client: &str, headers: &str) -> String {
+    format!("GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: {client}\r\n{headers}\r\n")
+}
+
+#[tokio::test]
+async fn each_client_keeps_connections_of_its_own() {
+    for protocol in ["http1", "h2c"] {
+        let upstream = Naming::start().await;
+        let gateway = serving(bundle(&upstream.url, &json!({"protocol": protocol})));
+        let other_port = line("192.0.2.1").replace(" 443", " 80");
+        let headers = [line("192.0.2.1"), line("192.0.2.2"), other_port];
+        for header in headers.iter().cycle().take(9) {
+            assert_eq!(&named(&gateway, header).await, header, "{protocol}");
+        }
+        named(&gateway, &headers[0].replace("4000", "4001")).await;
+        assert_eq!(upstream.headers(), headers, "{protocol}");
+    }
+}
+
+#[tokio::test]
+async fn concurrent_clients_do_not_join_a_connection_that_is_being_opened() {
+    let upstream = Naming::start().await;
+    let gateway = serving(bundle(&upstream.url, &json!({"protocol": "h2c"})));
+    let headers: Vec<_> = (0..24)
+        .map(|n| line(&format!("192.0.2.{}", n % 8)))
+        .collect();
+    let all = headers.iter().map(|header| named(&gateway, header));
+    assert_eq!(futures_util::future::join_all(all).await, headers);
+    assert_eq!(upstream.headers().len(), 8);
+}
+
+#[tokio::test]
+async fn idle_connections_stay_few_with_many_clients() {
+    for protocol in ["http1", "h2c"] {
+        let upstream = Naming::start().await;
+        let fields = json!({"protocol": protocol, "connections": {"max_idle": 32}});
+        let gateway = serving(bundle(&upstream.url, &fields));
+        for n in 0..20 {
+            named(&gateway, &line(&format!("192.0.2.{n}"))).await;
+            named(&gateway, &line("203.0.113.1")).await;
+        }
+        poll_until(DEADLINE, protocol, async || upstream.open() == 4).await;
+        assert_eq!(
+            upstream.headers().len(),
+            21,
+            "a regular client is not displaced"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_header_has_the_family_of_the_client() {
+    let upstream = Naming::start().await;
+    let gateway = serving(bundle(&upstream.url, &json!({})));
+    for (received, sent) in [
+        (
+            "TCP6 2001:db8::1 2001:db8::2",
+            "TCP6 2001:db8::1 2001:db8::2",
+        ),
+        (
+            "TCP6 2001:db8::1 10.0.0.1",
+            "TCP6 2001:db8::1 ::ffff:10.0.0.1",
+        ),
+        (
+            "TCP6 ::ffff:192.0.2.1 ::ffff:10.0.0.1",
+            "TCP4 192.0.2.1 10.0.0.1",
+        ),
+        (
+            "TCP6 ::ffff:192.0.2.1 2001:db8::2",
+            "TCP4 192.0.2.1 0.0.0.0",
+        ),
+    ] {
+        let header = named(&gateway, &format!("PROXY {received} 4000 443\r\n")).await;
+        assert_eq!(header, format!("PROXY {sent} 4000 443\r\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_direct_client_is_named_with_both_ports() {
+    let upstream = Naming::start().await;
+    let gateway = TestGateway::start(bundle(&upstream.url, &json!({})));
+    let mut conn = begun(gateway.addr(), GET).await;
+    let (from, to) = (conn.local_addr().port(), gateway.addr().port());
+    let expected = format!("PROXY TCP4 127.0.0.1 127.0.0.1 {from} {to}\r\n");
+    assert_eq!(conn.read_response().await.text(), expected);
+}
+
+#[tokio::test]
+async fn clients_behind_one_trusted_proxy_are_kept_apart() {
+    // The upstream connection of a login belongs to the connection of the proxy.
+    for login in ["", "Authorization: NTLM TlRMTVNTUAAB\r\n"] {
+        let upstream = Naming::start().await;
+        let gateway = serving(bundle(&upstream.url, &json!({})));
+        let mut proxy = begun(gateway.addr(), line("10.0.0.1")).await;
+        for client in ["192.0.2.1", "192.0.2.2", "192.0.2.1", "192.0.2.2"] {
+            proxy.send(forwarded(client, login)).await;
+            let expected = line(client).replace("4000", "0");
+            assert_eq!(proxy.read_response().await.text(), expected);
+        }
+        assert_eq!(upstream.headers().len(), 2);
+    }
+}
+
+#[tokio::test]
+async fn retries_and_mirrors_name_the_client() {
+    let (upstream, mirror, closed) = (
+        Naming::start().await,
+        Naming::start().await,
+        ClosedPort::new(),
+    );
+    let urls = [format!("http://{}", closed.addr()), upstream.url.clone()];
+    let mut bundle = bundle(&upstream.url, &json!({"urls": urls}));
+    let copy = json!({"name": "copy", "urls": [&mirror.url], "proxy_protocol": "v1"});
+    bundle["services"].as_array_mut().unwrap().push(copy);
+    bundle["routes"][0]["plugins"] = json!([{"name": "mirror", "config": {"service": "copy"}}]);
+    let gateway = serving(bundle);
+    for client in ["192.0.2.1", "192.0.2.2"] {
+        assert_eq!(named(&gateway, &line(client)).await, line(client));
+        let expected = format!("PROXY TCP4 {client} 0.0.0.0 4000 0\r\n");
+        poll_until(DEADLINE, "the copy", async || {
+            mirror.headers().contains(&expected)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_tunnel_names_its_client() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        let head = conn.read_head().await?;
+        let switch =
+            "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+        conn.write(format!("{switch}{head}")).await?;
+        conn.hold().await
+    });
+    let gateway = serving(bundle(&upstream.url(), &json!({})));
+    let header = line("192.0.2.1");
+    let upgrade = "GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let mut conn: Conn = begun(gateway.addr(), format!("{header}{upgrade}")).await;
+    assert_eq!(conn.read_head().await.status, 101);
+    assert_eq!(conn.read_exact(header.len()).await, header.as_bytes());
+}
+
+#[tokio::test]
+async fn health_checks_name_no_client() {
+    for (version, header) in [
+        ("v1", b"PROXY UNKNOWN\r\n".to_vec()),
+        ("v2", v2(0x20, 0, b"")),
+    ] {
+        let upstream = RawUpstream::silent();
+        let checks = json!({"active": {"path": "/health", "interval": "20ms"}});
+        let fields = json!({"proxy_protocol": version, "health_check": checks});
+        let _gateway = serving(bundle(&upstream.url(), &fields));
+        let expected = [&header[..], b"GET /health "].concat();
+        poll_until(DEADLINE, version, async || {
+            upstream.received(0).starts_with(&expected)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_the_version_keeps_no_connection() {
+    let upstream = RawUpstream::start(|mut conn| async move {
+        loop {
+            let head = conn.read_head().await?;
+            if head.contains("GET") {
+                conn.write("HTTP/1.1 204 No Content\r\n\r\n").await?;
+            }
+        }
+    });
+    let gateway = serving(proxy_to(upstream.url()));
+    let starts = [
+        ("none", "GET"),
+        ("v1", "PROXY"),
+        ("v2", "\r\n\r\n\0"),
+        ("none", "GET"),
+    ];
+    for (index, (version, start)) in starts.into_iter().enumerate() {
+        let service = json!({"urls": [upstream.url()], "proxy_protocol": version});
+        let changed = gateway.admin("PUT", "/api/v1/service/default/svc", Some(service));
+        assert_eq!(changed.await.status, 200);
+        named(&gateway, &line("192.0.2.1")).await;
+        assert!(
+            upstream.received(index).starts_with(start.as_bytes()),
+            "{version}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn requests_of_a_program_name_the_client_of_their_exchange() {
+    let upstream = Naming::start().await;
+    let builder = Upstream::builder().endpoint(&upstream.url);
+    let service = builder.proxy_protocol(ProxyProtocol::V1).build().unwrap();
+    for ip in [Some([192, 0, 2, 1].into()), None] {
+        let mut client = dgate::exchange::Client::default();
+        client.ip = ip;
+        let mut request = dgate::Request::new(dgate::Body::empty());
+        dgate::Exchange::new(client).attach(&mut request);
+        service.clone().oneshot(request).await.unwrap();
+    }
+    let expected = ["PROXY TCP4 192.0.2.1 0.0.0.0 0 0\r\n", "PROXY UNKNOWN\r\n"];
+    assert_eq!(upstream.headers(), expected);
+}
