@@ -72,7 +72,7 @@ impl Server {
             (listen.iter()).any(|one| one.tls.is_none() && one.address.socket_addr().port() == 80);
         #[cfg(feature = "tls")]
         for one in &listen {
-            if let Some(crate::server::Tls::Domains(default)) = &one.tls {
+            if let Some(crate::server::Tls::Domains { default, .. }) = &one.tls {
                 let _ = gateway.0.edge.default_certificate.set(default.clone());
             }
         }
@@ -100,6 +100,10 @@ impl Host for DGate {
     fn max_connections(&self) -> (Option<usize>, Option<u32>) {
         let settings = self.settings();
         (settings.max_connections, settings.max_connections_per_ip)
+    }
+
+    fn is_load_balancer(&self, peer: std::net::IpAddr) -> bool {
+        (self.settings().proxy_protocol.iter()).any(|net| net.contains(&peer))
     }
 
     #[cfg(feature = "tls")]

@@ -16,15 +16,19 @@ mod drain;
 pub(crate) mod fuzz;
 mod handler;
 mod http2;
+#[cfg(feature = "http3")]
+mod http3;
 mod info;
 mod inherited;
 mod protocol;
+mod proxy_protocol;
 mod refusal;
 mod report;
 mod resets;
 mod rest;
 mod scrape;
 mod state;
+mod streams;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -38,6 +42,7 @@ mod wire;
 pub(crate) use descriptors::{raise_descriptor_limit, status_connections};
 pub use drain::{Drain, Guard};
 pub use handler::Handler;
+pub(crate) use http2::WebSocketHandshake;
 pub use info::{ConnInfo, ConnLimits, TlsInfo, check_limits};
 #[cfg(feature = "admin")]
 pub(crate) use scrape::publish_metrics;
@@ -90,6 +95,8 @@ pub(crate) trait Host: Clone + Send + Sync + 'static {
     fn limits(&self) -> ConnLimits;
     /// The maximum number of connections: in total, and per client address.
     fn max_connections(&self) -> (Option<usize>, Option<u32>);
+    /// Whether this peer may name its client with the PROXY protocol.
+    fn is_load_balancer(&self, peer: std::net::IpAddr) -> bool;
     /// Chooses the certificate for a server name.
     #[cfg(feature = "tls")]
     fn handshake(&self, name: &str, default: Option<&Served>) -> Option<Handshake>;
@@ -122,6 +129,45 @@ impl Listen {
     }
 }
 
+impl Listen {
+    /// Binds one listener per worker, or shares an inherited one.
+    fn bind(
+        &self,
+        only_v6: bool,
+        workers: usize,
+        inherited: &mut Inherited,
+        files: &mut Vec<SocketFile>,
+    ) -> io::Result<Vec<Listener>> {
+        match inherited.take(&self.address) {
+            Some(listener) => listener.and_then(|listener| listener.share(workers)),
+            None => Listener::bind_each(&self.address, only_v6, workers)
+                .inspect(|_| files.extend(self.address.path().map(SocketFile::of))),
+        }
+    }
+
+    /// Binds the UDP port with the number of the TCP port. With port 0, that number may be in use for UDP, and the
+    /// listeners then move to another one.
+    #[cfg(feature = "http3")]
+    fn bind_udp(
+        &self,
+        listeners: &mut Vec<Listener>,
+        only_v6: bool,
+        inherited: &mut Inherited,
+    ) -> io::Result<http3::Port> {
+        if self.address.socket_addr().port() == 0 {
+            for _ in 0..16 {
+                let address = listeners[0].address().socket_addr();
+                match http3::Port::claim(address, only_v6, inherited) {
+                    Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                    claimed => return claimed,
+                }
+                *listeners = Listener::bind_each(&self.address, only_v6, listeners.len())?;
+            }
+        }
+        http3::Port::claim(listeners[0].address().socket_addr(), only_v6, inherited)
+    }
+}
+
 impl Server {
     /// Listens, but does not answer before [`Self::release`]: clients can connect and wait.
     pub(crate) fn open(
@@ -139,24 +185,32 @@ impl Server {
         let (mut addresses, mut files) = (Vec::new(), Vec::new());
         #[cfg(feature = "tls")]
         let mut default = None;
+        #[cfg(feature = "http3")]
+        let mut ports = Vec::new();
         let mut sockets: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
         let wanted: Vec<_> = listen.iter().map(|one| one.address.socket_addr()).collect();
         #[cfg(feature = "admin")]
         let secure = listen.iter().map(Listen::has_tls).collect();
         for one in listen {
             let only_v6 = beside_v4(one.address.socket_addr(), &wanted);
-            let bound = match inherited.take(&one.address) {
-                Some(listener) => listener.and_then(|listener| listener.share(workers)),
-                None => Listener::bind_each(&one.address, only_v6, workers)
-                    .inspect(|_| files.extend(one.address.path().map(SocketFile::of))),
-            };
-            let bound = bound.map_err(|error| {
+            let named = |error: io::Error| {
                 let detail = format!("cannot listen on {}: {error}", one.address);
                 io::Error::new(error.kind(), detail)
-            })?;
+            };
+            #[cfg_attr(not(feature = "http3"), allow(unused_mut))]
+            let mut bound = (one.bind(only_v6, workers, inherited, &mut files)).map_err(named)?;
+            #[cfg(feature = "http3")]
+            if let Some(Tls::Domains {
+                default,
+                http3: true,
+            }) = &one.tls
+            {
+                let port = one.bind_udp(&mut bound, only_v6, inherited);
+                ports.push((port.map_err(named)?, default.clone()));
+            }
             addresses.push(bound[0].address().clone());
             #[cfg(feature = "tls")]
-            if let Some(Tls::Domains(tls)) = &one.tls
+            if let Some(Tls::Domains { default: tls, .. }) = &one.tls
                 && default.is_none()
             {
                 default = Some(tls.clone());
@@ -168,6 +222,8 @@ impl Server {
         let watchdog = Watchdog::start(watched.clone())?;
         scrape::include(&bounds, &watched);
         let mut threads = Vec::new();
+        #[cfg(feature = "http3")]
+        let mut shares = http3::Share::divide(ports, workers).into_iter();
         for (index, sockets) in sockets.into_iter().enumerate() {
             let worker = Worker {
                 index,
@@ -175,6 +231,8 @@ impl Server {
                 drain: drain.clone(),
                 bounds: bounds.clone(),
                 watched: watched.clone(),
+                #[cfg(feature = "http3")]
+                http3: shares.next(),
             };
             let thread = std::thread::Builder::new().name(format!("dgate-worker-{index}"));
             threads.push(thread.spawn(move || worker.run(sockets))?);
@@ -288,6 +346,8 @@ struct Worker<H> {
     drain: Drain,
     bounds: Arc<Bounds>,
     watched: Arc<Workers>,
+    #[cfg(feature = "http3")]
+    http3: Option<http3::Share>,
 }
 
 impl<H: Host> Worker<H> {
@@ -311,6 +371,10 @@ impl<H: Host> Worker<H> {
         let _watched = self.watched.watch(self.index, runtime.metrics());
         runtime.block_on(async {
             batch::start();
+            #[cfg(feature = "http3")]
+            if let Some(share) = self.http3 {
+                share.start(&self.host, &self.drain, &self.bounds);
+            }
             for (listener, listen) in sockets {
                 let handler = self.host.handler(self.drain.clone());
                 let host = self.host.clone();
@@ -325,7 +389,8 @@ impl<H: Host> Worker<H> {
                     tokio::spawn(conn::serve(stream, info, limits, handler, accepted.guard));
                 };
                 let (drain, bounds) = (self.drain.clone(), self.bounds.clone());
-                tokio::spawn(listener.accept(drain, bounds, each));
+                let host = self.host.clone();
+                tokio::spawn(proxy_protocol::accept(listener, drain, bounds, host, each));
             }
             self.drain.draining().await;
             // A tunnel whose client does not read, or a handshake, would outlast a forced end. The runtime then ends

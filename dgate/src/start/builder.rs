@@ -6,7 +6,7 @@ use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node}
 use crate::control::Control;
 use crate::gateway::{DGate, Declared, Settings, StartError, open_storage, take_declared};
 use crate::server::{self, Listen};
-use crate::snapshot::{Compiler, Globals};
+use crate::snapshot::Compiler;
 use dgate_core::layer::RetryConfig;
 use dgate_core::pipeline::Inner;
 use dgate_core::registry::{Factory, Mode};
@@ -103,17 +103,18 @@ enum Own {
 }
 
 impl Own {
-    fn pipeline(self, globals: &Globals, layers: &[PipelineLayer]) -> Result<Pipeline, String> {
+    fn pipeline(self, compiler: &Compiler, layers: &[PipelineLayer]) -> Result<Pipeline, String> {
         match self {
             Self::Stack(stack) => Ok(stack),
             Self::Proxy(url) => {
                 let mut upstream = Upstream::builder()
                     .endpoint(url)
+                    .resolver(compiler.resolvers.clone())
                     .retry(RetryConfig::default());
                 for layer in layers {
                     upstream = upstream.layer(layer.clone());
                 }
-                if let Some(via) = &globals.via {
+                if let Some(via) = &compiler.globals().via {
                     upstream = upstream.via(via.clone());
                 }
                 upstream
@@ -395,6 +396,7 @@ impl Builder {
         let mut compiler = Compiler::new(Arc::new(self.registry), globals.clone())
             .with_upstream_layers(self.upstream_layers.clone());
         compiler.plugin_host.folder.clone_from(&self.base);
+        compiler.resolvers.set(&config.proxy.resolvers);
         // A program that only builds a gateway may serve HTTPS itself.
         let has_listeners = self.joins_cluster || self.source.is_some();
         let is_plain = |listener: &Listener| matches!(listener, Listener::Plain(_));
@@ -427,7 +429,7 @@ impl Builder {
                 if !known.insert(matching.name()) {
                     return Err("the program has a route with this path already".to_owned());
                 }
-                let pipeline = own.pipeline(&globals, &self.upstream_layers)?;
+                let pipeline = own.pipeline(&compiler, &self.upstream_layers)?;
                 compiler.own_route_matching(matching, pipeline);
                 Ok(())
             });

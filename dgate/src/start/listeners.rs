@@ -25,12 +25,24 @@ pub(crate) fn listeners(
     let plain = config.proxy.listen.iter();
     let mut all: Vec<_> = plain.map(|address| listen(address, None)).collect();
     if let Some(tls) = &config.proxy.tls {
+        if tls.http3 && !cfg!(feature = "http3") {
+            return Err(StartError::Io {
+                what: "proxy.tls.http3".to_owned(),
+                source: std::io::Error::new(
+                    std::io::ErrorKind::Unsupported,
+                    "this build has no HTTP/3: enable the cargo feature `http3`, or remove the setting",
+                ),
+            });
+        }
         let keys = match default_certificate(config, base, source)? {
             None if tls.self_signed => Some(self_signed()?),
             keys => keys,
         };
         let default = DefaultCertificate::new(keys);
-        let secure = |address| listen(address, Some(Tls::Domains(default.clone())));
+        let secure = |address: &ListenAddr| {
+            let (default, http3) = (default.clone(), tls.http3 && address.path().is_none());
+            listen(address, Some(Tls::Domains { default, http3 }))
+        };
         all.extend(tls.listen.iter().map(secure));
     }
     Ok(all)

@@ -289,6 +289,12 @@ impl Builder {
                 "clients of an inherited listener get no response: its address is neither in proxy.listen nor in admin.listen"
             );
         }
+        for address in inherited.unused_udp() {
+            tracing::warn!(
+                %address,
+                "clients of an inherited UDP socket get no response: it needs proxy.tls.http3, and its address in proxy.tls.listen"
+            );
+        }
         notify::tell(&[NotifyState::Ready]);
         #[cfg(feature = "cluster")]
         if let Some(cluster) = &cluster {

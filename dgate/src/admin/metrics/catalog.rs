@@ -65,6 +65,9 @@ catalog! {
     dgate_endpoint_healthy gauge Scrape "1, or 0 for an endpoint that has failed its health checks.";
     dgate_errors_total counter Resource "Requests that the gateway refused, or that failed or broke off, by error code.";
     dgate_http2_streams_reset_total counter Process "HTTP/2 streams that the gateway has refused or cut.";
+    dgate_http3_connections gauge Process "Open connections of clients that use HTTP/3.";
+    dgate_http3_retries_total counter Process "QUIC clients that had to prove their address before the handshake.";
+    dgate_http3_streams_reset_total counter Process "HTTP/3 streams that the gateway has refused or cut.";
     dgate_js_entry_seconds histogram Resource "Time for which a module blocked its thread, from 0.2 ms.";
     dgate_log_lines_dropped_total counter Process "Log lines that were dropped because stderr was too slow or failed.";
     dgate_mirror_requests_total counter Scrape "Copies of the plugin mirror, by result.";

@@ -119,37 +119,59 @@ impl Bounds {
 
     /// Returns a place for a connection from `peer`, or `None` if that address has too many. The total number is checked
     /// before by [`Bounds::room`], so that clients wait.
-    pub(super) fn admit(
+    pub(in crate::server) fn admit(
         self: &Arc<Self>,
         peer: SocketAddr,
         listen: &dyn Display,
     ) -> Option<Permit> {
-        let ip = peer.ip().to_canonical();
-        let per_ip = self.per_ip.load(Relaxed);
-        if per_ip > 0 {
-            let mut clients = self.shard(&ip).lock();
-            let count = clients.entry(ip).or_insert(0);
-            if *count >= per_ip {
-                drop(clients);
-                self.or_internal(Reason::MaxPerIp).report(About {
-                    client: Some(peer),
-                    listen: Some(listen),
-                    limit: Some(per_ip as usize),
-                    ..About::default()
-                });
-                return None;
-            }
-            *count += 1;
-        }
+        let ip = self.count(peer, listen)?;
+        let mut permit = self.admit_unknown();
+        permit.ip = ip;
+        Some(permit)
+    }
+
+    /// Returns a place for a connection whose client is not known yet. [`Permit::count`] counts it later.
+    pub(super) fn admit_unknown(self: &Arc<Self>) -> Permit {
         self.warn_of_descriptors(self.open.fetch_add(1, SeqCst) + 1);
-        Some(Permit {
+        Permit {
             bounds: self.clone(),
-            ip: (per_ip > 0).then_some(ip),
-        })
+            ip: None,
+        }
+    }
+
+    /// Counts a connection for its client, and returns that address while there is a limit. `None` if it has too many.
+    fn count(&self, client: SocketAddr, listen: &dyn Display) -> Option<Option<IpAddr>> {
+        let per_ip = self.per_ip.load(Relaxed);
+        if per_ip == 0 {
+            return Some(None);
+        }
+        let ip = client.ip().to_canonical();
+        let mut clients = self.shard(&ip).lock();
+        let count = clients.entry(ip).or_insert(0);
+        if *count >= per_ip {
+            drop(clients);
+            self.or_internal(Reason::MaxPerIp).report(About {
+                client: Some(client),
+                listen: Some(listen),
+                limit: Some(per_ip as usize),
+                ..About::default()
+            });
+            return None;
+        }
+        *count += 1;
+        Some(Some(ip))
+    }
+
+    /// Whether a connection from `ip` would get a place at once.
+    #[cfg(feature = "http3")]
+    pub(in crate::server) fn has_room_for(&self, ip: IpAddr) -> bool {
+        let (ip, per_ip) = (ip.to_canonical(), self.per_ip.load(Relaxed));
+        let count = || self.shard(&ip).lock().get(&ip).copied().unwrap_or(0);
+        self.reached().is_none() && (per_ip == 0 || count() < per_ip)
     }
 
     /// Waits for [`Self::release`].
-    pub(super) async fn released(&self) {
+    pub(in crate::server) async fn released(&self) {
         while self.held.load(SeqCst) {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
@@ -160,13 +182,13 @@ impl Bounds {
     }
 
     /// The limit that is reached, if there is one.
-    pub(super) fn reached(&self) -> Option<(usize, Reason)> {
+    pub(in crate::server) fn reached(&self) -> Option<(usize, Reason)> {
         self.lowest().filter(|(limit, _)| self.open() >= *limit)
     }
 
     /// Waits while the limit is reached, and closes idle connections meanwhile. Several workers may check at the same
     /// time, so each can admit one connection too many.
-    pub(super) async fn room(&self) {
+    pub(in crate::server) async fn room(&self) {
         while self.reached().is_some() {
             let mut freed = pin!(self.freed.notified());
             // Registered before the second check, or a connection that closes in between would be missed.
@@ -201,6 +223,13 @@ pub struct Permit {
 }
 
 impl Permit {
+    /// Counts a place from [`Bounds::admit_unknown`] for its client. Returns `false` if that address has too many.
+    pub(in crate::server) fn count(&mut self, client: SocketAddr, listen: &dyn Display) -> bool {
+        let counted = self.bounds.count(client, listen);
+        self.ip = counted.flatten();
+        counted.is_some()
+    }
+
     /// Offers the place to new clients. `task` is woken when one needs it.
     pub(in crate::server) fn offer(&self, task: &Waker) -> Offer {
         self.bounds.offers.add(task)

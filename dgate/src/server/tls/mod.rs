@@ -3,14 +3,13 @@
 
 mod subject;
 
-use super::acceptor::{Accepted, OFFER_UNUSED, Permit, handshake_until};
-use super::conn::{DRAIN_GRACE, serve};
-use super::drain::Guard;
+use super::acceptor::{Accepted, handshake_until};
+use super::conn::{first_byte, serve};
 use super::handler::Handler;
 use super::info::{ConnInfo, ConnLimits, TlsInfo};
 use super::report::{About, Reason};
-use super::{Host, refusal};
-use crate::snapshot::certificates::{Handshake, Served, TlsError};
+use super::{Host, proxy_protocol, refusal};
+use crate::snapshot::certificates::{ClientAuth, Handshake, Served, TlsError};
 use arc_swap::ArcSwapOption;
 use dgate_core::BoxError;
 use dgate_core::batch::BatchedStream;
@@ -18,15 +17,11 @@ use dgate_core::exchange::ClientCert;
 use rustls::ProtocolVersion;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
-use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -103,6 +98,11 @@ impl DefaultCertificate {
         self.0.load().as_ref().map(|keys| keys.0.clone())
     }
 
+    /// Chooses the configuration for a client that asks for `name`. `None` if there is no certificate.
+    pub(super) fn choose(&self, host: &impl Host, name: &str) -> Option<Handshake> {
+        host.handshake(name, self.0.load().as_deref().map(|keys| &keys.0))
+    }
+
     /// Replaces the certificate for new handshakes. An unchanged certificate keeps its sessions.
     pub(crate) fn set(&self, keys: Option<TlsKeys>) {
         let known = self.0.load();
@@ -121,7 +121,11 @@ impl DefaultCertificate {
 #[derive(Clone)]
 pub(crate) enum Tls {
     /// The domains of the configuration, and a default.
-    Domains(DefaultCertificate),
+    Domains {
+        default: DefaultCertificate,
+        /// The UDP port with the same number serves HTTP/3.
+        http3: bool,
+    },
     /// The configuration of a program.
     Fixed(Arc<rustls::ServerConfig>),
 }
@@ -143,6 +147,9 @@ pub(super) fn accept<H: Host>(
         let Ok(Some(first)) = timeout_at(deadline, first).await else {
             return;
         };
+        if proxy_protocol::precedes_tls(&stream, first, &peer) {
+            return;
+        }
         // A method begins with a letter, and a TLS record does not.
         if first.is_ascii_alphabetic() {
             Reason::TlsHandshake.report_error(peer.socket_addr(), &"plain HTTP on a TLS listener");
@@ -174,39 +181,6 @@ pub(super) fn accept<H: Host>(
     });
 }
 
-/// Waits for the first byte, and leaves it unread. `None` if the client closes, as a TCP health check does, or stays
-/// silent during a drain or in a full gateway, as the spare connections of browsers do.
-async fn first_byte(
-    stream: &TcpStream,
-    guard: &Guard,
-    permit: &Permit,
-    peer: SocketAddr,
-) -> Option<u8> {
-    let mut first = [0];
-    let drained = async {
-        guard.draining().await;
-        sleep(DRAIN_GRACE).await;
-    };
-    let needed = async {
-        // Boxed, because the task keeps its size for the whole connection.
-        Box::pin(sleep(OFFER_UNUSED)).await;
-        let offer = poll_fn(|cx| Poll::Ready(permit.offer(cx.waker()))).await;
-        poll_fn(|_| match offer.is_taken() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        })
-        .await;
-        Reason::Full.report_for(peer);
-    };
-    let read = tokio::select! {
-        biased;
-        read = stream.peek(&mut first) => read.ok()?,
-        () = drained => 0,
-        () = needed => 0,
-    };
-    (read > 0).then_some(first[0])
-}
-
 /// Stores the name that the client asks for in `asked`. `None` after the challenge of a certificate authority.
 async fn handshake(
     stream: BatchedStream,
@@ -226,9 +200,7 @@ async fn handshake(
             config,
             client_auth: None,
         }),
-        Tls::Domains(default) => {
-            host.handshake(name, default.0.load().as_deref().map(|keys| &keys.0))
-        }
+        Tls::Domains { default, .. } => default.choose(host, name),
         Tls::Fixed(config) => Some(Handshake {
             config: config.clone(),
             client_auth: None,
@@ -258,11 +230,22 @@ async fn handshake(
         _ => None,
     };
     let mut info = TlsInfo::new(session.server_name().map(Into::into), version, alpn);
+    info.http3 = matches!(tls, Tls::Domains { http3: true, .. });
     let shown = session.peer_certificates().and_then(<[_]>::first);
-    if chosen.client_auth.is_some() || shown.is_some() {
-        info = info.with_client_auth(chosen.client_auth, shown.map(client_cert));
-    }
+    let info = with_client(info, chosen.client_auth, shown);
     Ok(Some((stream, info)))
+}
+
+/// Adds the settings that have asked for a client certificate, and the one that the client has shown.
+pub(super) fn with_client(
+    info: TlsInfo,
+    asked: Option<Arc<ClientAuth>>,
+    shown: Option<&CertificateDer<'_>>,
+) -> TlsInfo {
+    match asked.is_some() || shown.is_some() {
+        true => info.with_client_auth(asked, shown.map(client_cert)),
+        false => info,
+    }
 }
 
 /// The data of a verified client certificate for hooks.

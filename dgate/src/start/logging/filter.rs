@@ -39,8 +39,9 @@ impl ByTarget {
     /// The filter for stderr.
     pub(super) const WRITTEN: Self = Self(|target| match level() {
         _ if target == DEBUG_TARGET => LevelFilter::DEBUG,
-        level if !target.starts_with("openraft") => level,
-        // It reports each lost message as an error. `dgate::cluster` has what matters.
+        level if !target.starts_with("openraft") && !target.starts_with("quinn") => level,
+        // openraft reports each lost message as an error, and quinn warns of each invalid packet. The gateway logs what
+        // matters itself.
         LevelFilter::TRACE | LevelFilter::DEBUG => LevelFilter::INFO,
         _ => LevelFilter::OFF,
     });

@@ -1,0 +1,211 @@
+//! A new QUIC connection on its worker: its place within the limits, its transport settings, and its handshake.
+//!
+//! The sender of a UDP packet can be forged. A client therefore gets its place only when it has proved its address:
+//! by a Retry, or else by the handshake.
+
+use super::connection;
+use super::session::Chooser;
+use crate::server::Host;
+use crate::server::acceptor::{Bounds, Permit};
+use crate::server::conn::DRAIN_GRACE;
+use crate::server::drain::Drain;
+use crate::server::handler::Handler;
+use crate::server::info::{ConnInfo, ConnLimits, TlsInfo};
+use crate::server::report::{About, Reason};
+use crate::server::tls::{DefaultCertificate, with_client};
+use crate::server::upload::window::SIZES;
+use dgate_core::BoxError;
+use metrics::Gauge;
+use quinn::{Connection, Incoming, ServerConfig, TransportConfig, VarInt};
+use rustls::pki_types::CertificateDer;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
+
+/// The time limit of a handshake. Browsers give up after the same time.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How long a client waits for a place in a full gateway.
+const QUEUED: Duration = Duration::from_secs(5);
+/// The range of the time after which a silent client has gone. TCP has the same.
+const GONE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(90));
+/// The longest pause between two packets. Browsers and many NATs forget a connection after 30 s, also during a request.
+const PING: Duration = Duration::from_secs(10);
+/// Response data that the client has not acknowledged. It is the largest send buffer of TCP on Linux.
+const SEND_WINDOW: u64 = 4 << 20;
+/// HTTP/3 needs three unidirectional streams, and clients open some of unknown types.
+const UNIDIRECTIONAL: u32 = 16;
+/// Tells the client that it may send its requests again.
+const H3_REQUEST_REJECTED: VarInt = VarInt::from_u32(0x10b);
+
+/// What the connections of one address share.
+pub(super) struct Origin {
+    address: SocketAddr,
+    default: DefaultCertificate,
+    config: ServerConfig,
+    pub(super) bounds: Arc<Bounds>,
+    connections: Gauge,
+}
+
+/// A client that the endpoint hands to a worker.
+pub(super) struct Arrival {
+    pub(super) incoming: Incoming,
+    pub(super) origin: Arc<Origin>,
+    /// Counts the handshake if the address is not proved.
+    pub(super) trust: Option<OwnedSemaphorePermit>,
+    /// The endpoint stays open as long as one of these exists.
+    pub(super) open: watch::Receiver<()>,
+}
+
+impl Origin {
+    pub(super) fn new(
+        address: SocketAddr,
+        default: DefaultCertificate,
+        config: ServerConfig,
+        bounds: Arc<Bounds>,
+    ) -> Self {
+        Self {
+            address,
+            default,
+            config,
+            bounds,
+            connections: metrics::gauge!("dgate_http3_connections"),
+        }
+    }
+
+    /// Waits for a place. `None` if the gateway stays full, or the address has too many connections.
+    async fn place(&self, peer: SocketAddr) -> Option<Permit> {
+        if let Some((limit, reason)) = self.bounds.reached() {
+            reason.report(About {
+                listen: Some(&self.address),
+                limit: Some(limit),
+                ..About::default()
+            });
+            timeout(QUEUED, self.bounds.room()).await.ok()?;
+        }
+        self.bounds.admit(peer, &self.address)
+    }
+}
+
+impl Arrival {
+    /// Serves the connection until it ends.
+    pub(super) async fn serve<H: Host>(self, host: H, handler: H::Handler, drain: Drain) {
+        let (origin, _open) = (self.origin.clone(), self.open.clone());
+        let (limits, guard) = (host.limits(), drain.guard());
+        let transport = transport(&limits, handler.max_http2_streams());
+        let drained = async {
+            guard.draining().await;
+            sleep(DRAIN_GRACE).await;
+        };
+        // Boxed, because the task keeps its size for the whole connection.
+        let established = tokio::select! {
+            biased;
+            established = Box::pin(self.establish(host, transport)) => established,
+            () = drained => None,
+        };
+        if let Some((quic, info)) = established {
+            let _counted = Counted::new(&origin.connections);
+            connection::serve(quic, info, limits, handler, guard).await;
+        }
+    }
+
+    async fn establish<H: Host>(
+        self,
+        host: H,
+        transport: TransportConfig,
+    ) -> Option<(Connection, Arc<ConnInfo>)> {
+        let (incoming, origin) = (self.incoming, self.origin);
+        let peer = incoming.remote_address();
+        let ip = incoming.local_ip().unwrap_or(origin.address.ip());
+        let local = SocketAddr::new(ip, origin.address.port());
+        let early = match self.trust {
+            // Dropping `incoming` refuses the client.
+            None => Some(origin.place(peer).await?),
+            Some(_) => None,
+        };
+        let chooser = Arc::new(Chooser {
+            host,
+            default: origin.default.clone(),
+            blank: origin.config.crypto.clone(),
+            chosen: OnceLock::new(),
+        });
+        let mut config = origin.config.clone();
+        config.crypto = chooser.clone();
+        config.transport = Arc::new(transport);
+        let quic = match handshake(incoming, config).await {
+            Ok(quic) => quic,
+            Err(error) => {
+                Reason::TlsHandshake.report(About {
+                    client: Some(peer),
+                    listen: Some(&local),
+                    server_name: chooser.chosen.get().and_then(|c| c.name.as_deref()),
+                    error: Some(&error),
+                    ..About::default()
+                });
+                return None;
+            }
+        };
+        let permit = match early {
+            None => origin.place(peer).await,
+            early => early,
+        };
+        // Only now, so that it also limits the connections that wait for a place.
+        drop(self.trust);
+        let Some(permit) = permit else {
+            quic.close(H3_REQUEST_REJECTED, b"too many connections");
+            return None;
+        };
+        let chosen = chooser.chosen.get()?;
+        let chain = quic.peer_identity();
+        let chain = chain.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let mut tls = TlsInfo::new(chosen.name.clone(), "TLSv1.3", Some("h3"));
+        tls.http3 = true;
+        let shown = chain.as_ref().and_then(|chain| chain.first());
+        let tls = with_client(tls, chosen.client_auth.clone(), shown);
+        let info = ConnInfo::new(peer, local, Some(tls), Some(permit));
+        Some((quic, Arc::new(info)))
+    }
+}
+
+async fn handshake(incoming: Incoming, config: ServerConfig) -> Result<Connection, BoxError> {
+    // This starts the task that sends the packets of the connection, so it has to run on the connection's worker.
+    let connecting = incoming.accept_with(Arc::new(config))?;
+    match timeout(HANDSHAKE, connecting).await {
+        Ok(done) => Ok(done?),
+        Err(_) => Err("the handshake took too long".into()),
+    }
+}
+
+/// The limits of a new connection. QUIC's idle timeout only finds clients that have gone, because the others
+/// acknowledge the PINGs. `connection` closes one that has no requests.
+fn transport(limits: &ConnLimits, streams: u32) -> TransportConfig {
+    let gone = limits.idle_timeout.unwrap_or(GONE.1).clamp(GONE.0, GONE.1);
+    let mut transport = TransportConfig::default();
+    transport
+        .max_idle_timeout(gone.try_into().ok())
+        .keep_alive_interval(Some(PING.min(gone / 3)))
+        .max_concurrent_bidi_streams(streams.into())
+        .max_concurrent_uni_streams(UNIDIRECTIONAL.into())
+        .stream_receive_window(SIZES[0].stream.into())
+        .receive_window(SIZES[0].connection.into())
+        .send_window(SEND_WINDOW)
+        .datagram_receive_buffer_size(None);
+    transport
+}
+
+/// Counts a connection in a gauge, until it is dropped.
+struct Counted<'a>(&'a Gauge);
+
+impl<'a> Counted<'a> {
+    fn new(gauge: &'a Gauge) -> Self {
+        gauge.increment(1);
+        Self(gauge)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.decrement(1);
+    }
+}

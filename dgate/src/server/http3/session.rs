@@ -1,0 +1,210 @@
+//! The TLS of a QUIC connection. It has the same configuration as over TCP: the certificate, the client authentication
+//! and the ticket keys of the domain.
+//!
+//! quinn wants the configuration before it has read the ClientHello. So a [`Session`] collects that message, which may
+//! come in several packets, and then starts the real session.
+
+use crate::server::Host;
+use crate::server::tls::DefaultCertificate;
+use crate::snapshot::certificates::{ClientAuth, PROVIDER};
+use dgate_core::BoxError;
+use quinn::crypto::rustls::QuicServerConfig;
+use quinn::crypto::{
+    self, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,
+};
+use quinn::{ConnectionId, Side, TransportErrorCode};
+use quinn_proto::TransportError;
+use quinn_proto::transport_parameters::TransportParameters;
+use rustls::AlertDescription;
+use rustls::server::{Acceptor, ResolvesServerCertUsingSni};
+use std::any::Any;
+use std::sync::{Arc, OnceLock};
+
+/// The maximum size of a ClientHello: that of one TLS record. Browsers send 2 KiB.
+const MAX_HELLO: usize = 16 * 1024;
+
+/// A configuration without certificates, for the packets before the ClientHello.
+pub(super) fn blank() -> Result<Arc<dyn crypto::ServerConfig>, BoxError> {
+    let config = rustls::ServerConfig::builder_with_provider(PROVIDER.clone())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+    Ok(Arc::new(QuicServerConfig::try_from(config)?))
+}
+
+/// Chooses the configuration of one connection.
+pub(super) struct Chooser<H> {
+    pub(super) host: H,
+    pub(super) default: DefaultCertificate,
+    pub(super) blank: Arc<dyn crypto::ServerConfig>,
+    pub(super) chosen: OnceLock<Chosen>,
+}
+
+/// What the ClientHello has led to.
+pub(super) struct Chosen {
+    pub(super) name: Option<Arc<str>>,
+    pub(super) client_auth: Option<Arc<ClientAuth>>,
+}
+
+impl<H: Host> Chooser<H> {
+    fn choose(&self, hello: &[u8]) -> Result<Arc<dyn crypto::ServerConfig>, TransportError> {
+        let name = server_name(hello)?;
+        let asked = name.as_deref().unwrap_or_default();
+        let handshake = self.default.choose(&self.host, asked).ok_or_else(|| {
+            let reason = format!("no certificate for `{asked}`");
+            alert(AlertDescription::UnrecognisedName, reason)
+        });
+        let client_auth = handshake.as_ref().ok().and_then(|h| h.client_auth.clone());
+        let _ = self.chosen.set(Chosen { name, client_auth });
+        // The clone shares the ticket keys of the domain, and has no early data either.
+        let mut config = Arc::unwrap_or_clone(handshake?.config);
+        config.alpn_protocols = vec![b"h3".to_vec()];
+        match QuicServerConfig::try_from(config) {
+            Ok(config) => Ok(Arc::new(config)),
+            Err(error) => Err(alert(AlertDescription::InternalError, error)),
+        }
+    }
+}
+
+impl<H: Host> crypto::ServerConfig for Chooser<H> {
+    fn initial_keys(&self, version: u32, id: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
+        self.blank.initial_keys(version, id)
+    }
+
+    fn retry_tag(&self, version: u32, id: &ConnectionId, packet: &[u8]) -> [u8; 16] {
+        self.blank.retry_tag(version, id, packet)
+    }
+
+    fn start_session(
+        self: Arc<Self>,
+        version: u32,
+        parameters: &TransportParameters,
+    ) -> Box<dyn crypto::Session> {
+        Box::new(Session {
+            inner: self.blank.clone().start_session(version, parameters),
+            greeting: Some(Box::new(Greeting {
+                chooser: self,
+                version,
+                parameters: *parameters,
+                hello: Vec::new(),
+            })),
+        })
+    }
+}
+
+/// The name in a ClientHello. rustls reads one only from a TLS record, which QUIC does not have.
+fn server_name(hello: &[u8]) -> Result<Option<Arc<str>>, TransportError> {
+    let invalid = |error: &dyn ToString| alert(AlertDescription::DecodeError, error.to_string());
+    let length = u16::try_from(hello.len()).map_err(|error| invalid(&error))?;
+    let record = [&[22, 3, 1], &length.to_be_bytes()[..], hello].concat();
+    let (mut acceptor, mut rest) = (Acceptor::default(), &record[..]);
+    while acceptor.read_tls(&mut rest).map_err(|e| invalid(&e))? > 0 && !rest.is_empty() {}
+    match acceptor.accept() {
+        Ok(Some(accepted)) => Ok(accepted.client_hello().server_name().map(Into::into)),
+        Ok(None) => Err(invalid(&"the ClientHello is incomplete")),
+        Err((error, _)) => Err(invalid(&error)),
+    }
+}
+
+fn alert(description: AlertDescription, reason: impl ToString) -> TransportError {
+    TransportError {
+        code: TransportErrorCode::crypto(description.into()),
+        frame: None,
+        reason: reason.to_string(),
+    }
+}
+
+struct Session<H> {
+    /// A blank session that gets no data, until the ClientHello is complete.
+    inner: Box<dyn crypto::Session>,
+    greeting: Option<Box<Greeting<H>>>,
+}
+
+/// What the real session needs for its start.
+struct Greeting<H> {
+    chooser: Arc<Chooser<H>>,
+    version: u32,
+    parameters: TransportParameters,
+    hello: Vec<u8>,
+}
+
+impl<H> Greeting<H> {
+    /// Adds a part of the ClientHello. Returns whether it is complete.
+    fn add(&mut self, part: &[u8]) -> Result<bool, TransportError> {
+        if self.hello.len() + part.len() > MAX_HELLO {
+            let reason = "the ClientHello is larger than 16 KiB";
+            return Err(alert(AlertDescription::RecordOverflow, reason));
+        }
+        self.hello.extend_from_slice(part);
+        // A message begins with its type and three bytes of length.
+        Ok(match self.hello[..] {
+            [_, a, b, c, ref body @ ..] => body.len() >= u32::from_be_bytes([0, a, b, c]) as usize,
+            _ => false,
+        })
+    }
+}
+
+impl<H: Host> crypto::Session for Session<H> {
+    fn read_handshake(&mut self, data: &[u8]) -> Result<bool, TransportError> {
+        let Some(greeting) = &mut self.greeting else {
+            return self.inner.read_handshake(data);
+        };
+        if !greeting.add(data)? {
+            return Ok(false);
+        }
+        let config = greeting.chooser.choose(&greeting.hello)?;
+        self.inner = config.start_session(greeting.version, &greeting.parameters);
+        let hello = std::mem::take(&mut greeting.hello);
+        self.greeting = None;
+        self.inner.read_handshake(&hello)
+    }
+
+    fn write_handshake(&mut self, buffer: &mut Vec<u8>) -> Option<Keys> {
+        self.inner.write_handshake(buffer)
+    }
+
+    fn initial_keys(&self, id: &ConnectionId, side: Side) -> Keys {
+        self.inner.initial_keys(id, side)
+    }
+
+    fn handshake_data(&self) -> Option<Box<dyn Any>> {
+        self.inner.handshake_data()
+    }
+
+    fn peer_identity(&self) -> Option<Box<dyn Any>> {
+        self.inner.peer_identity()
+    }
+
+    fn early_crypto(&self) -> Option<(Box<dyn HeaderKey>, Box<dyn PacketKey>)> {
+        self.inner.early_crypto()
+    }
+
+    fn early_data_accepted(&self) -> Option<bool> {
+        self.inner.early_data_accepted()
+    }
+
+    fn is_handshaking(&self) -> bool {
+        self.inner.is_handshaking()
+    }
+
+    fn transport_parameters(&self) -> Result<Option<TransportParameters>, TransportError> {
+        self.inner.transport_parameters()
+    }
+
+    fn next_1rtt_keys(&mut self) -> Option<KeyPair<Box<dyn PacketKey>>> {
+        self.inner.next_1rtt_keys()
+    }
+
+    fn is_valid_retry(&self, id: &ConnectionId, header: &[u8], payload: &[u8]) -> bool {
+        self.inner.is_valid_retry(id, header, payload)
+    }
+
+    fn export_keying_material(
+        &self,
+        output: &mut [u8],
+        label: &[u8],
+        context: &[u8],
+    ) -> Result<(), ExportKeyingMaterialError> {
+        self.inner.export_keying_material(output, label, context)
+    }
+}

@@ -1,0 +1,233 @@
+//! The UDP socket of an address, and how the next process gets its port.
+//!
+//! A process that drains still needs the port for its connections, and two sockets on one port would get each other's
+//! packets. So the next process starts without HTTP/3, and binds the port when it is free. It recognizes a gateway by
+//! `SO_REUSEPORT`, which is set after the bind. Any other owner of the port is an error.
+
+use crate::server::Inherited;
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::time::{Sleep, sleep};
+
+/// The size of both kernel buffers. All connections of an address share them.
+const BUFFER: usize = 4 << 20;
+/// How often a port of the previous process is tried.
+const TRY_AGAIN: Duration = Duration::from_millis(50);
+/// How long a connection waits for space in the send buffer. That is the shortest timer of tokio.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// A UDP port that belongs to no runtime yet.
+#[derive(Debug)]
+pub(in crate::server) struct Port {
+    pub(super) address: SocketAddr,
+    /// The parent process keeps the socket open for the next process.
+    pub(super) is_inherited: bool,
+    only_v6: bool,
+    /// `None` while the previous process has the port.
+    socket: Option<UdpSocket>,
+}
+
+impl Port {
+    /// Binds the address, or takes its inherited socket. `only_v6` leaves the IPv4 clients of `[::]` to another port.
+    pub(in crate::server) fn claim(
+        address: SocketAddr,
+        only_v6: bool,
+        inherited: &mut Inherited,
+    ) -> io::Result<Self> {
+        let given = inherited.take_udp(address);
+        let is_inherited = given.is_some();
+        let socket = match given.map_or_else(|| bind(address, only_v6, false), Ok) {
+            Ok(socket) => Some(socket),
+            Err(error)
+                if error.kind() == ErrorKind::AddrInUse && bind(address, only_v6, true).is_ok() =>
+            {
+                None
+            }
+            Err(error) => return Err(explain(&error)),
+        };
+        Ok(Self {
+            address,
+            is_inherited,
+            only_v6,
+            socket,
+        })
+    }
+
+    /// Registers the socket with this runtime, as soon as the previous process has left the port.
+    pub(super) async fn open(self) -> io::Result<Udp> {
+        if let Some(socket) = self.socket {
+            return Udp::new(socket, self.address);
+        }
+        tracing::warn!(
+            address = %self.address,
+            "another process still has the UDP port: HTTP/3 starts when the port is free"
+        );
+        loop {
+            sleep(TRY_AGAIN).await;
+            match bind(self.address, self.only_v6, false) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+                bound => return Udp::new(bound?, self.address),
+            }
+        }
+    }
+}
+
+/// With `beside`, the bind also succeeds on the port of another gateway.
+fn bind(address: SocketAddr, only_v6: bool, beside: bool) -> io::Result<UdpSocket> {
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::DGRAM,
+        Some(Protocol::UDP),
+    )?;
+    if only_v6 {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_port(beside)?;
+    socket.bind(&address.into())?;
+    socket.set_reuse_port(true)?;
+    Ok(socket.into())
+}
+
+fn explain(error: &io::Error) -> io::Error {
+    let hint = match error.kind() {
+        ErrorKind::AddrInUse => ": stop the program that uses it, or turn off `proxy.tls.http3`",
+        ErrorKind::PermissionDenied => {
+            ": add `ListenDatagram` to the socket unit, or grant `CAP_NET_BIND_SERVICE`"
+        }
+        _ => "",
+    };
+    let detail = format!("the UDP port for HTTP/3: {error}{hint}");
+    io::Error::new(error.kind(), detail)
+}
+
+/// Enlarges the kernel buffers. Linux silently applies its limit, and macOS rejects a size above its own.
+fn enlarge_buffers(socket: &SockRef<'_>, address: SocketAddr) {
+    let mut sizes = (0..5).map(|halved| BUFFER >> halved);
+    if socket.send_buffer_size().is_ok_and(|size| size < BUFFER) {
+        let _ = (sizes.clone()).any(|size| socket.set_send_buffer_size(size).is_ok());
+    }
+    if socket.recv_buffer_size().is_ok_and(|size| size < BUFFER) {
+        let _ = sizes.any(|size| socket.set_recv_buffer_size(size).is_ok());
+    }
+    if let Ok(bytes @ ..BUFFER) = socket.recv_buffer_size() {
+        tracing::info!(
+            %address,
+            bytes,
+            hint = "raise `net.core.rmem_max` and `net.core.wmem_max` to 4194304",
+            "the UDP receive buffer is small, which slows fast HTTP/3 transfers"
+        );
+    }
+}
+
+/// A socket that one worker reads and all workers write.
+///
+/// quinn's own socket also waits for space to write. The kernel reports that after each packet, and would wake the
+/// reading worker for every response of another one.
+#[derive(Debug)]
+pub(super) struct Udp {
+    socket: AsyncFd<UdpSocket>,
+    state: UdpSocketState,
+    /// A packet has not fitted into the send buffer.
+    full: AtomicBool,
+}
+
+impl Udp {
+    #[allow(unsafe_code)]
+    fn new(socket: UdpSocket, address: SocketAddr) -> io::Result<Self> {
+        enlarge_buffers(&SockRef::from(&socket), address);
+        Ok(Self {
+            state: UdpSocketState::new((&socket).into())?,
+            // SAFETY: a `UdpSocket` owns its descriptor, and nothing replaces the socket in the `AsyncFd`.
+            socket: unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?,
+            full: AtomicBool::new(false),
+        })
+    }
+}
+
+impl AsyncUdpSocket for Udp {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Sender {
+            udp: self,
+            pause: None,
+        })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        // The only error is `WouldBlock`. Any other failure counts as a lost packet.
+        let sent = self.state.send(self.socket.get_ref().into(), transmit);
+        sent.inspect_err(|_| self.full.store(true, Relaxed))
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut readable = ready!(self.socket.poll_read_ready(cx))?;
+            match self.state.recv(self.socket.get_ref().into(), buffers, meta) {
+                Ok(packets) => {
+                    // The queue is empty, which saves the system call that would find that out.
+                    if packets < buffers.len() {
+                        readable.clear_ready();
+                    }
+                    return Poll::Ready(Ok(packets));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => readable.clear_ready(),
+                // quinn would end the endpoint with all its connections. The next packet tries again.
+                Err(error) => {
+                    tracing::debug!(%error, "cannot receive a UDP packet");
+                    readable.clear_ready();
+                }
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.get_ref().local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+}
+
+/// Makes a connection pause while the send buffer is full.
+#[derive(Debug)]
+struct Sender {
+    udp: Arc<Udp>,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl UdpPoller for Sender {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.pause.is_none() && self.udp.full.load(Relaxed) {
+            self.udp.full.store(false, Relaxed);
+            self.pause = Some(Box::pin(sleep(PAUSE)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
