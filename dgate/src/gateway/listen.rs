@@ -72,8 +72,9 @@ impl Server {
             (listen.iter()).any(|one| one.tls.is_none() && one.address.socket_addr().port() == 80);
         #[cfg(feature = "tls")]
         for one in &listen {
-            if let Some(crate::server::Tls::Domains { default, .. }) = &one.tls {
+            if let Some(crate::server::Tls::Domains { default, http3 }) = &one.tls {
                 let _ = gateway.0.edge.default_certificate.set(default.clone());
+                gateway.0.edge.https.add_listener(*http3);
             }
         }
         let server =
