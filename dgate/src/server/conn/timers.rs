@@ -21,9 +21,9 @@ const BUSY: u32 = 4;
 /// "Never" for a timer.
 const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a client may continue to send a body that is discarded, before it reads the response: as nginx.
-const LINGER: Duration = Duration::from_secs(30);
+pub(in crate::server) const LINGER: Duration = Duration::from_secs(30);
 /// The longest pause in such a body.
-pub(super) const LINGER_PAUSE: Duration = Duration::from_secs(5);
+pub(in crate::server) const LINGER_PAUSE: Duration = Duration::from_secs(5);
 /// How long a drain waits for a request on an idle connection.
 pub(in crate::server) const DRAIN_GRACE: Duration = Duration::from_secs(1);
 /// The shortest time without an acknowledgement after which a client has gone: a line may be down for a moment.
