@@ -82,9 +82,13 @@ export async function gateway(...args) {
 }
 
 /** The Chromium of the system. It can reach only this machine. */
-export function browser() {
+export function browser(...flags) {
   return chromium.launch({
     executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
-    args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"],
+    args: [
+      "--no-proxy-server",
+      "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
+      ...flags,
+    ],
   });
 }

@@ -9,7 +9,7 @@ use dgate_core::{
 use http::{HeaderValue, StatusCode, header};
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 /// The domain settings that requested a client certificate on this connection.
 #[derive(Clone)]
@@ -25,6 +25,8 @@ pub(super) struct Https {
     beside_80: AtomicU16,
     /// `proxy.tls.public_port`, which replaces both. 0 if it is not set.
     public: AtomicU16,
+    /// Whether a listener has HTTP/3.
+    pub(super) http3: AtomicBool,
 }
 
 impl Https {
@@ -37,6 +39,12 @@ impl Https {
         self.listener.store(port, Ordering::Relaxed);
         let beside_80 = if direct { port } else { 443 };
         self.beside_80.store(beside_80, Ordering::Relaxed);
+    }
+
+    /// Notes a TLS listener, which may have HTTP/3.
+    #[cfg(feature = "tls")]
+    pub(super) fn add_listener(&self, http3: bool) {
+        self.http3.fetch_or(http3, Ordering::Relaxed);
     }
 
     /// Whether the gateway has a TLS listener.

@@ -44,6 +44,8 @@ pub struct TlsInfo {
     pub alpn: Option<&'static str>,
     /// The domain settings that requested a client certificate in the handshake.
     pub client_auth: Option<Arc<ClientAuth>>,
+    /// Whether the port of the connection serves HTTP/3.
+    pub(crate) http3: bool,
 }
 
 /// The limits of a connection. They are read when it is accepted.
@@ -194,7 +196,7 @@ impl ConnInfo {
 
     /// Sends a `103 Early Hints` response with these headers before the final response, if possible.
     ///
-    /// Returns `false` if that is not possible: over HTTP/2, where hyper does not support it, or after the response has
+    /// Returns `false` if that is not possible: over HTTP/2 and HTTP/3, where a connection has many requests, or after the response has
     /// started. HTTP/1.0 clients do not support 1xx responses (RFC 9110 §15.2), so check the version of the request
     /// first.
     pub fn early_hints(&self, headers: &HeaderMap) -> bool {
@@ -229,6 +231,10 @@ impl Link for ConnInfo {
         Some(Box::new(self.drain.get()?.hold()))
     }
 
+    fn destination(&self) -> Option<SocketAddr> {
+        Some(self.local)
+    }
+
     fn belongings(&self) -> &Belongings {
         &self.belongings
     }
@@ -251,6 +257,7 @@ impl TlsInfo {
             client: Arc::new(ClientTls::new(version, sni)),
             alpn,
             client_auth: None,
+            http3: false,
         }
     }
 

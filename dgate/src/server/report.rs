@@ -1,4 +1,4 @@
-//! Counts the connections and HTTP/2 streams that the gateway refuses or cuts, and logs them at a bounded rate.
+//! Counts the connections and streams that the gateway refuses or cuts, and logs them at a bounded rate.
 //!
 //! Each reason has a rate of its own, so that a flood of one does not hide another. The field `suppressed` is the number of
 //! records that were left out before this one.
@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 const REFUSED: &str = "dgate_connections_refused_total";
 const CLOSED: &str = "dgate_connections_closed_total";
 const RESET: &str = "dgate_http2_streams_reset_total";
+const RESET_HTTP3: &str = "dgate_http3_streams_reset_total";
 
 /// Records per second for a limit of the whole gateway. They all say the same.
 const OF_GATEWAY: u32 = 1;
@@ -19,7 +20,7 @@ const OF_CLIENT: u32 = 5;
 
 /// Why a connection or stream is refused or cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "tls"), allow(dead_code))]
+#[cfg_attr(not(feature = "http3"), allow(dead_code))]
 pub(super) enum Reason {
     MaxConnections,
     Descriptors,
@@ -30,6 +31,10 @@ pub(super) enum Reason {
     InternalListener,
     MaxPerIp,
     TlsHandshake,
+    /// A load balancer has sent an invalid or incomplete header of the PROXY protocol.
+    ProxyHeader,
+    /// Somebody else has sent such a header.
+    ProxyUnlisted,
     /// An idle connection makes room for a new one.
     Full,
     Unread,
@@ -43,6 +48,13 @@ pub(super) enum Reason {
     StreamProtocol,
     StreamUnread,
     StreamPanic,
+    Http3Protocol,
+    Http3Flood,
+    Http3StreamHeaders,
+    Http3StreamLate,
+    Http3StreamProtocol,
+    Http3StreamUnread,
+    Http3StreamPanic,
 }
 
 /// How a [`Reason`] is reported.
@@ -74,6 +86,8 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(InternalListener, REFUSED, "internal_listener", OF_GATEWAY, "too many connections to the Admin API, the status listener or the cluster port", None),
         entry(MaxPerIp, REFUSED, "max_connections_per_ip", OF_CLIENT, "too many connections from one client", None),
         entry(TlsHandshake, REFUSED, "tls_handshake", OF_CLIENT, "TLS handshake failed", None),
+        entry(ProxyHeader, REFUSED, "proxy_protocol", OF_CLIENT, "cannot read the PROXY protocol header of a load balancer", None),
+        entry(ProxyUnlisted, REFUSED, "proxy_protocol_unlisted", OF_CLIENT, "refused a PROXY protocol header from an address that is not listed", Some("if this is your load balancer, add its network to `proxy.proxy_protocol`")),
         entry(Full, CLOSED, "full", OF_GATEWAY, "closed an idle connection to make room for a new one", None),
         entry(Unread, CLOSED, "unread", OF_CLIENT, "closed a connection whose client does not read", None),
         entry(Unreachable, CLOSED, "unreachable", OF_CLIENT, "closed a connection whose client is unreachable", None),
@@ -86,6 +100,13 @@ static ENTRIES: LazyLock<Vec<Entry>> = LazyLock::new(|| {
         entry(StreamProtocol, RESET, "protocol", OF_CLIENT, "reset an HTTP/2 stream after a protocol error", None),
         entry(StreamUnread, RESET, "unread", OF_CLIENT, "reset an HTTP/2 stream whose client does not read", None),
         entry(StreamPanic, RESET, "panic", OF_CLIENT, "reset an HTTP/2 stream after a panic", None),
+        entry(Http3Protocol, CLOSED, "http3_protocol", OF_CLIENT, "closed an HTTP/3 connection after a protocol error", None),
+        entry(Http3Flood, CLOSED, "http3_flood", OF_CLIENT, "closed an HTTP/3 connection with too many cancelled or invalid requests", None),
+        entry(Http3StreamHeaders, RESET_HTTP3, "headers_too_large", OF_CLIENT, "refused an HTTP/3 stream with status 431", Some("raise `proxy.limits.max_header_bytes`")),
+        entry(Http3StreamLate, RESET_HTTP3, "header_timeout", OF_CLIENT, "reset an HTTP/3 stream whose head did not arrive in time", None),
+        entry(Http3StreamProtocol, RESET_HTTP3, "protocol", OF_CLIENT, "reset an HTTP/3 stream after a protocol error", None),
+        entry(Http3StreamUnread, RESET_HTTP3, "unread", OF_CLIENT, "reset an HTTP/3 stream whose client does not read", None),
+        entry(Http3StreamPanic, RESET_HTTP3, "panic", OF_CLIENT, "reset an HTTP/3 stream after a panic", None),
     ]
 });
 
@@ -147,7 +168,7 @@ impl Reason {
             };
         }
         match self {
-            Self::Panic | Self::StreamPanic => record!(error),
+            Self::Panic | Self::StreamPanic | Self::Http3StreamPanic => record!(error),
             // Clients that leave are normal.
             Self::Unreachable | Self::HalfClosed => record!(info),
             _ => record!(warn),

@@ -48,7 +48,12 @@ enum ByProtocol {
     Direct(Reader),
     Http1(Http1Body),
     Http2(Http2Body),
+    #[cfg(feature = "http3")]
+    Http3(Http3Body),
 }
+
+#[cfg(feature = "http3")]
+type Http3Body = Box<dyn Body<Data = Bytes, Error = BoxError> + Send + Sync + Unpin>;
 
 /// An HTTP/1 body from hyper.
 struct Http1Body {
@@ -91,6 +96,11 @@ impl Upload {
     /// The body of a usual HTTP/1.1 request.
     pub(super) fn of_reader(body: Reader) -> Self {
         Self(ByProtocol::Direct(body))
+    }
+
+    #[cfg(feature = "http3")]
+    pub(super) fn of_http3(body: Http3Body) -> Self {
+        Self(ByProtocol::Http3(body))
     }
 
     /// An HTTP/2 body with its declared length, if any.
@@ -205,6 +215,8 @@ impl Body for Upload {
             ByProtocol::Direct(body) => body.poll(cx).map_ok(Frame::data).map_err(incomplete),
             ByProtocol::Http1(body) => body.poll_frame(cx).map_err(incomplete),
             ByProtocol::Http2(body) => body.poll_frame(cx).map_err(incomplete),
+            #[cfg(feature = "http3")]
+            ByProtocol::Http3(body) => Pin::new(body).poll_frame(cx).map_err(incomplete),
         }
     }
 
@@ -213,6 +225,8 @@ impl Body for Upload {
             ByProtocol::Direct(body) => body.left() == 0,
             ByProtocol::Http1(body) => body.body.as_ref().is_none_or(Body::is_end_stream),
             ByProtocol::Http2(body) => body.meter.is_none() || body.body.is_end_stream(),
+            #[cfg(feature = "http3")]
+            ByProtocol::Http3(body) => body.is_end_stream(),
         }
     }
 
@@ -227,6 +241,8 @@ impl Body for Upload {
                 let left = body.left.or(self.is_end_stream().then_some(0));
                 left.map_or_else(SizeHint::default, SizeHint::with_exact)
             }
+            #[cfg(feature = "http3")]
+            ByProtocol::Http3(body) => body.size_hint(),
         }
     }
 }

@@ -1,0 +1,62 @@
+//! Tells HTTPS clients with `Alt-Svc` that the same port serves HTTP/3 (RFC 7838).
+//!
+//! The port is that of `Host` and not that of the listener, so that port mappings need no setting.
+
+use super::access::Https;
+use crate::server::ConnInfo;
+use dgate_core::Exchange;
+use http::header::ALT_SVC;
+use http::{HeaderMap, HeaderValue};
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The header for the response of an exchange. `None` if its listener has no HTTP/3.
+#[derive(Clone)]
+struct AltSvc(Option<HeaderValue>);
+
+/// Prepares the header if the gateway has HTTP/3. Returns whether it has.
+#[inline]
+pub(super) fn prepare(
+    https: &Https,
+    conn: Option<&Arc<ConnInfo>>,
+    ctx: &Exchange,
+    host: Option<&HeaderValue>,
+) -> bool {
+    let has_http3 = cfg!(feature = "http3") && https.http3.load(Relaxed);
+    if has_http3 {
+        keep(conn, ctx, host);
+    }
+    has_http3
+}
+
+#[inline(never)]
+fn keep(conn: Option<&Arc<ConnInfo>>, ctx: &Exchange, host: Option<&HeaderValue>) {
+    let tls = conn.and_then(|conn| conn.tls.as_ref());
+    let value = tls.filter(|tls| tls.http3).and_then(|_| value_for(host));
+    ctx.vars().insert(AltSvc(value));
+}
+
+fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
+    // Most requests name the port of the last one.
+    thread_local! { static LAST: RefCell<Option<(u16, HeaderValue)>> = const { RefCell::new(None) }; }
+    let port = host.and_then(|host| host.to_str().ok()?.rsplit_once(':')?.1.parse().ok());
+    let port: u16 = port.unwrap_or(443);
+    LAST.with_borrow_mut(|last| {
+        if last.as_ref().is_none_or(|(known, _)| *known != port) {
+            let value = HeaderValue::try_from(format!("h3=\":{port}\"; ma=86400"));
+            *last = value.ok().map(|value| (port, value));
+        }
+        last.as_ref().map(|(_, value)| value.clone())
+    })
+}
+
+/// Sets a prepared header. That of the upstream is removed, because it names the ports of the upstream.
+pub(super) fn set(ctx: &Exchange, headers: &mut HeaderMap) {
+    match ctx.vars().remove() {
+        // This fails only if a handler has filled the map.
+        Some(AltSvc(Some(value))) => drop(headers.try_insert(ALT_SVC, value)),
+        Some(AltSvc(None)) => drop(headers.remove(ALT_SVC)),
+        None => (),
+    }
+}

@@ -1,0 +1,204 @@
+//! The body of an HTTP/3 request.
+//!
+//! A head does not say whether a body follows: the end of the stream belongs to QUIC, and may arrive in a later packet.
+//! [`Content`] therefore reads one frame ahead. It also compares the body with `Content-Length`, which h3 does not.
+
+use super::frames::Violation;
+use super::transport::RequestHalf;
+use crate::server::conn::{LINGER, LINGER_PAUSE};
+use bytes::{Buf, Bytes};
+use dgate_core::BoxError;
+use h3::error::StreamError;
+use http_body::{Body, Frame, SizeHint};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+/// Why a part of a request cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Violation(Violation),
+    #[error(transparent)]
+    Stream(StreamError),
+}
+
+impl From<StreamError> for ReadError {
+    fn from(error: StreamError) -> Self {
+        let violation = match &error {
+            StreamError::Undefined { 0: cause, .. } => cause.downcast_ref().copied(),
+            StreamError::HeaderTooBig { .. } => Some(Violation::TooLarge),
+            _ => None,
+        };
+        violation.map_or(Self::Stream(error), Self::Violation)
+    }
+}
+
+/// What follows the head of a request.
+pub(super) struct Content {
+    stream: RequestHalf,
+    part: Part,
+    /// The part of a declared length that was not read from the stream yet.
+    left: Option<u64>,
+    ahead: Option<Frame<Bytes>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Data,
+    Trailers,
+    End,
+    Failed,
+}
+
+impl Content {
+    pub(super) fn new(stream: RequestHalf, length: Option<u64>) -> Self {
+        Self {
+            stream,
+            part: Part::Data,
+            left: length,
+            ahead: None,
+        }
+    }
+
+    /// Ready when it is known whether more follows.
+    pub(super) fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
+        if self.ahead.is_none() {
+            self.ahead = ready!(self.poll_stream(cx)).inspect_err(|error| {
+                self.part = Part::Failed;
+                if let ReadError::Violation(violation) = error {
+                    self.stream.stop_sending(violation.code());
+                }
+            })?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.part == Part::End && self.ahead.is_none()
+    }
+
+    fn poll_stream(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
+        let malformed = |why| Poll::Ready(Err(ReadError::Violation(Violation::Malformed(why))));
+        if self.part == Part::Data {
+            let data = ready!(self.stream.poll_recv_data(cx))?;
+            if let Some(data) = data.map(|mut data| data.copy_to_bytes(data.remaining())) {
+                if let Some(left) = &mut self.left {
+                    match left.checked_sub(data.len() as u64) {
+                        Some(rest) => *left = rest,
+                        None => return malformed("the body is longer than Content-Length"),
+                    }
+                }
+                return Poll::Ready(Ok(Some(Frame::data(data))));
+            }
+            if self.left.is_some_and(|left| left > 0) {
+                return malformed("the body is shorter than Content-Length");
+            }
+            self.part = Part::Trailers;
+        }
+        match self.part {
+            Part::Trailers => {
+                let trailers = ready!(self.stream.poll_recv_trailers(cx))?;
+                self.part = Part::End;
+                Poll::Ready(Ok(trailers.map(Frame::trailers)))
+            }
+            // quinn reports a reset once, and then a clean end.
+            Part::Failed => malformed("the body has failed before"),
+            Part::Data | Part::End => Poll::Ready(Ok(None)),
+        }
+    }
+
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Frame<Bytes>>, ReadError>> {
+        ready!(self.poll_ahead(cx))?;
+        let frame = self.ahead.take();
+        // A body that is too long fails before the upstream has all of its declared length, if that is known by now.
+        if self.left == Some(0) {
+            let _ = self.poll_ahead(cx)?;
+        }
+        Poll::Ready(Ok(frame))
+    }
+
+    fn left(&self) -> Option<u64> {
+        let ahead = self.ahead.as_ref().and_then(Frame::data_ref);
+        Some(self.left? + ahead.map_or(0, Bytes::len) as u64)
+    }
+}
+
+/// The body as the handler has it.
+pub(super) struct Http3Body {
+    /// `None` after the end.
+    lent: Option<(Content, oneshot::Sender<Content>)>,
+}
+
+impl Http3Body {
+    /// Also returns the work that lasts until the body has ended, which may be after the response.
+    pub(super) fn new(content: Content) -> (Self, Rest) {
+        let (back, returned) = oneshot::channel();
+        let lent = Some((content, back));
+        (Self { lent }, Box::pin(discard_rest(returned)))
+    }
+}
+
+/// See [`discard_rest`].
+pub(super) type Rest = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Reads what the handler leaves of a body, for as long as HTTP/1.1 does. Only then is the client asked to stop.
+///
+/// Chromium reads a response after it has sent the whole request. If it is stopped, it waits and shows nothing.
+async fn discard_rest(returned: oneshot::Receiver<Content>) {
+    let Ok(mut content) = returned.await else {
+        return;
+    };
+    let ends = Instant::now() + LINGER;
+    while Instant::now() < ends {
+        let next = timeout(LINGER_PAUSE, poll_fn(|cx| content.poll_frame(cx)));
+        if !matches!(next.await, Ok(Ok(Some(_)))) {
+            return;
+        }
+    }
+}
+
+impl Body for Http3Body {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let this = self.get_mut();
+        let Some((content, _)) = &mut this.lent else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(content.poll_frame(cx));
+        if content.has_ended() {
+            this.lent = None;
+        }
+        Poll::Ready(frame.map_err(BoxError::from).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.lent.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let left = (self.lent.as_ref()).map_or(Some(0), |(content, _)| content.left());
+        left.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+impl Drop for Http3Body {
+    fn drop(&mut self) {
+        if let Some((content, back)) = self.lent.take() {
+            let _ = back.send(content);
+        }
+    }
+}

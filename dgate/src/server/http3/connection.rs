@@ -1,0 +1,303 @@
+//! An HTTP/3 connection after its handshake: accepts requests, and ends with GOAWAY. Each request is a task.
+//!
+//! A connection leaves in two steps, as with HTTP/2. The first GOAWAY tells the client to send no further requests.
+//! The second one, a moment later, names the last request that is served, so that the client can repeat later ones.
+
+use super::request::{self, Shared};
+use super::transport::{Stream, Transport, code};
+use crate::server::acceptor::{OFFER_HTTP2, OFFER_UNUSED, Offer};
+use crate::server::conn::DRAIN_GRACE;
+use crate::server::drain::{Guard, Level};
+use crate::server::handler::Handler;
+use crate::server::info::{ConnInfo, ConnLimits, InFlight};
+use crate::server::report::Reason;
+use crate::server::state::Phase;
+use crate::server::streams::max_header_list;
+use bytes::Bytes;
+use h3::error::{Code, ConnectionError};
+use parking_lot::Mutex;
+use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// How long a frame of the control stream waits for the client's windows.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two checks whether the connection is idle. Requests do not touch the timer.
+const TICK: Duration = Duration::from_secs(1);
+/// The same while it is busy, or has offered its place.
+const LONG_TICK: Duration = Duration::from_secs(4);
+/// How long a leaving connection waits for a silent client that has not acknowledged the last responses.
+const GONE: Duration = Duration::from_secs(3);
+/// h3 panics on a head with more lines than a `HeaderMap` holds. Each line counts at least 32 bytes.
+const LARGEST_HEAD: usize = 24_576 * 32;
+
+/// Serves the requests of a connection, and closes it. A drain waits for `guard`.
+pub(super) async fn serve<H: Handler>(
+    quic: quinn::Connection,
+    info: Arc<ConnInfo>,
+    limits: ConnLimits,
+    handler: H,
+    guard: Guard,
+) {
+    let _ = info.drain.set(guard.drain());
+    // Requests are counted like those of HTTP/2.
+    info.state.set_phase(Phase::Http2);
+    let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    guard.watch(&task);
+    let max_head = max_header_list(&limits).min(LARGEST_HEAD);
+    let next = Arc::<Mutex<Option<Stream>>>::default();
+    let mut builder = h3::server::builder();
+    // Some clients fail on the reserved frame that h3 would send after a response.
+    builder
+        .send_grease(false)
+        .max_field_section_size(max_head as u64);
+    let build = builder.build(Transport::new(quic.clone(), next.clone()));
+    let Ok(Ok(h3)) = timeout(CONTROL_TIMEOUT, Box::pin(build)).await else {
+        return quic.close(code(Code::H3_GENERAL_PROTOCOL_ERROR), b"");
+    };
+    let mut connection = Connection {
+        h3,
+        next,
+        max_head,
+        shared: Arc::new(Shared::new(quic, info, limits, handler)),
+        guard,
+        task,
+        stage: Stage::Serving,
+        requests: 0,
+        idle_since: None,
+        offer: None,
+        heard: None,
+    };
+    // h3 closes the connection when it is dropped.
+    let _ = connection.run().await;
+}
+
+struct Connection<H> {
+    h3: h3::server::Connection<Transport, Bytes>,
+    /// The stream that h3 accepts next.
+    next: Arc<Mutex<Option<Stream>>>,
+    max_head: usize,
+    shared: Arc<Shared<H>>,
+    guard: Guard,
+    /// The drain and a full gateway wake it.
+    task: Waker,
+    stage: Stage,
+    /// The number of requests at the last tick.
+    requests: u32,
+    /// The first tick that found the connection idle.
+    idle_since: Option<Instant>,
+    offer: Option<Offer>,
+    /// While it leaves: the number of received packets, and the first tick that found it.
+    heard: Option<(u64, Instant)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Serving,
+    /// Requests that are on their way are still served.
+    Leaving,
+    /// Further requests are rejected.
+    Refusing,
+    /// The client has sent GOAWAY, and h3 has finished.
+    Finished,
+}
+
+impl<H: Handler> Connection<H> {
+    async fn run(&mut self) -> ControlFlow<()> {
+        let quic = self.shared.quic.clone();
+        let mut accept = pin!(quic.accept_bi());
+        let mut tick = pin!(sleep_until(self.next_tick()));
+        // Set while a stream waits in `next`.
+        let mut stopped = None;
+        loop {
+            let (guard, offer, stage) = (&self.guard, &self.offer, self.stage);
+            let called = poll_fn(|_| match guard.level() {
+                Level::Forced => Poll::Ready(()),
+                Level::Draining if stage == Stage::Serving => Poll::Ready(()),
+                _ if offer.as_ref().is_some_and(Offer::is_taken) => Poll::Ready(()),
+                _ => Poll::Pending,
+            });
+            tokio::select! {
+                biased;
+                () = called, if stopped.is_none() => {
+                    self.on_call().await?;
+                    tick.as_mut().reset(self.next_tick());
+                }
+                () = &mut tick, if stopped.is_none() => {
+                    self.on_tick().await?;
+                    tick.as_mut().reset(self.next_tick());
+                }
+                accepted = &mut accept, if stopped.is_none() => {
+                    accept.set(quic.accept_bi());
+                    let (mut send, mut recv) = match accepted {
+                        Ok(halves) => halves,
+                        Err(error) => return self.on_closed(&error),
+                    };
+                    if self.stage >= Stage::Refusing {
+                        let _ = send.reset(code(Code::H3_REQUEST_REJECTED));
+                        let _ = recv.stop(code(Code::H3_REQUEST_REJECTED));
+                        continue;
+                    }
+                    stopped = Some(send.stopped());
+                    *self.next.lock() = Some(Stream::new(send, recv, self.max_head));
+                }
+                accepted = self.h3.accept(), if stage < Stage::Finished => match (accepted, stopped.take()) {
+                    (Ok(Some(resolver)), Some(stopped)) => {
+                        if let Some(offer) = &self.offer {
+                            offer.withdraw();
+                        }
+                        let running = InFlight::begin(&self.shared.info, false);
+                        tokio::spawn(request::serve(self.shared.clone(), resolver, stopped, running));
+                    }
+                    (Ok(_), _) => {
+                        self.stage = Stage::Finished;
+                        tick.as_mut().reset(self.next_tick());
+                    }
+                    (Err(error), _) => return self.on_error(&error),
+                },
+            }
+        }
+    }
+
+    /// A shutdown or a full gateway wants the connection to end.
+    async fn on_call(&mut self) -> ControlFlow<()> {
+        if self.guard.level() == Level::Forced {
+            return Break(());
+        }
+        if self.offer.take().is_some_and(|offer| offer.is_taken()) {
+            Reason::Full.report_for(self.shared.info.peer);
+            self.refuse().await?;
+            // Closing discards what quinn has not sent.
+            tokio::task::yield_now().await;
+            return Break(());
+        }
+        self.note_idle();
+        self.leave().await
+    }
+
+    async fn on_tick(&mut self) -> ControlFlow<()> {
+        let was_idle = self.idle_since.is_some();
+        let idle = self.note_idle();
+        let stage = self.stage;
+        match stage {
+            Stage::Serving => {
+                let Some(idle) = idle else {
+                    self.offer = None;
+                    return Continue(());
+                };
+                if (self.shared.limits.idle_timeout).is_some_and(|limit| idle >= limit) {
+                    self.offer = None;
+                    return self.leave().await;
+                }
+                let due = match self.requests {
+                    0 => OFFER_UNUSED,
+                    _ => OFFER_HTTP2,
+                };
+                if idle >= due && self.offer.is_none() {
+                    let permit = self.shared.info.permit.as_ref();
+                    self.offer = permit.map(|permit| permit.offer(&self.task));
+                }
+                Continue(())
+            }
+            // The client has had a whole tick to read what it has acknowledged.
+            _ if was_idle && idle.is_some() => Break(()),
+            Stage::Leaving => self.refuse().await,
+            _ if self.has_gone() => {
+                Reason::Unreachable.report_for(self.shared.info.peer);
+                Break(())
+            }
+            Stage::Refusing | Stage::Finished => Continue(()),
+        }
+    }
+
+    /// Whether only acknowledgements are missing, and the client sends nothing. It would delay a shutdown in vain.
+    fn has_gone(&mut self) -> bool {
+        let packets = self.shared.quic.stats().udp_rx.datagrams;
+        let running = self.shared.info.state.streams() > self.shared.delivering.load(Relaxed);
+        self.heard.take_if(|(last, _)| running || *last != packets);
+        self.heard
+            .get_or_insert((packets, Instant::now()))
+            .1
+            .elapsed()
+            >= GONE
+    }
+
+    /// How long the connection has been idle. `None` if it has had a request since the last call.
+    fn note_idle(&mut self) -> Option<Duration> {
+        let state = &self.shared.info.state;
+        let before = std::mem::replace(&mut self.requests, state.requests());
+        if state.streams() > 0 {
+            self.idle_since = None;
+            return None;
+        }
+        if before != self.requests {
+            self.idle_since = Some(Instant::now());
+            return None;
+        }
+        Some(self.idle_since.get_or_insert_with(Instant::now).elapsed())
+    }
+
+    fn next_tick(&self) -> Instant {
+        let now = Instant::now();
+        let settled = self.offer.is_some() || self.shared.info.state.streams() > 0;
+        let tick = if settled { LONG_TICK } else { TICK };
+        match (self.stage, self.shared.limits.idle_timeout) {
+            (Stage::Serving, Some(idle)) => {
+                let ends = self.idle_since.unwrap_or(now) + idle;
+                ends.min(now + tick.min(idle / 2))
+            }
+            (Stage::Serving, None) => now + tick,
+            _ => now + DRAIN_GRACE,
+        }
+    }
+
+    /// Sends the first GOAWAY.
+    async fn leave(&mut self) -> ControlFlow<()> {
+        self.stage = Stage::Leaving;
+        // Before the first request, h3 can only refuse all of them. That request is probably on its way.
+        match self.shared.info.state.requests() {
+            0 => Continue(()),
+            _ => self.go_away(usize::MAX).await,
+        }
+    }
+
+    /// Sends the second GOAWAY. It names the first stream that is not served, which is one after the last accepted one.
+    async fn refuse(&mut self) -> ControlFlow<()> {
+        self.stage = Stage::Refusing;
+        self.go_away(1).await
+    }
+
+    async fn go_away(&mut self, after_last: usize) -> ControlFlow<()> {
+        match Box::pin(timeout(CONTROL_TIMEOUT, self.h3.shutdown(after_last))).await {
+            Ok(Ok(())) => Continue(()),
+            Ok(Err(error)) => self.on_error(&error),
+            Err(_) => Break(()),
+        }
+    }
+
+    fn on_closed(&self, error: &quinn::ConnectionError) -> ControlFlow<()> {
+        let info = &self.shared.info;
+        match error {
+            quinn::ConnectionError::TimedOut if info.state.streams() > 0 => {
+                Reason::Unreachable.report_for(info.peer);
+            }
+            quinn::ConnectionError::TransportError(_) => {
+                Reason::Http3Protocol.report_error(info.peer, error);
+            }
+            _ => (),
+        }
+        Break(())
+    }
+
+    fn on_error(&self, error: &ConnectionError) -> ControlFlow<()> {
+        if let ConnectionError::Local { .. } = error {
+            Reason::Http3Protocol.report_error(self.shared.info.peer, error);
+        }
+        Break(())
+    }
+}

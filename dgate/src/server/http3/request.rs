@@ -1,0 +1,438 @@
+//! One HTTP/3 request: reads and checks its head, runs the handler, and sends the response.
+//!
+//! A stream is reset unless its response is complete. It also ends when the client leaves the response unread for
+//! `idle_timeout`, as with HTTP/2.
+
+use super::body::{Content, Http3Body, ReadError, Rest};
+use super::frames::Violation;
+use super::transport::{ResponseHalf, Transport, code};
+use crate::server::handler::Handler;
+use crate::server::info::{ConnInfo, ConnLimits, InFlight};
+use crate::server::report::Reason;
+use crate::server::streams::{ARRIVAL, HOP, LOCAL_RESETS, settle};
+use crate::server::upload::Upload;
+use crate::server::upload::feed::Reader;
+use bytes::Bytes;
+use dgate_core::exchange::EarlyHints;
+use h3::error::{Code, StreamError};
+use h3::server::RequestResolver;
+use http::header::{CONTENT_LENGTH, EXPECT, TE};
+use http::{Method, Request, Response, StatusCode};
+use http_body::Body;
+use quinn::{StoppedError, VarInt};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+/// How many more requests a client may cancel before they start than it lets start. More of them are a flood.
+const CANCELLED: usize = 1024;
+/// How long a request that usually has no body waits for the end of its stream. Then it counts as one with a body.
+const LATE_END: Duration = Duration::from_secs(1);
+/// Maximum size of a DATA frame. Each is a copy, which waits until the client reads.
+const PIECE: usize = 32 * 1024;
+
+/// Ready when the client cancels the request, has acknowledged the whole response, or the connection has ended.
+pub(super) trait Stopped: Future<Output = Result<Option<VarInt>, StoppedError>> {}
+
+impl<F: Future<Output = Result<Option<VarInt>, StoppedError>>> Stopped for F {}
+
+/// What the requests of a connection share.
+pub(super) struct Shared<H> {
+    pub(super) quic: quinn::Connection,
+    pub(super) info: Arc<ConnInfo>,
+    pub(super) limits: ConnLimits,
+    /// Number of complete responses that the client has not acknowledged yet.
+    pub(super) delivering: AtomicU32,
+    handler: H,
+    /// Number of streams with an error of the client.
+    errors: AtomicUsize,
+    /// See [`CANCELLED`].
+    cancelled: AtomicUsize,
+}
+
+/// Why a stream does not reach the handler.
+enum Refusal {
+    Cancelled,
+    Late,
+    Invalid(Violation),
+}
+
+impl From<ReadError> for Refusal {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Violation(violation) => Self::Invalid(violation),
+            // The text of h3 is not for the log, because it quotes header values.
+            ReadError::Stream(StreamError::StreamError {
+                code: Code::H3_MESSAGE_ERROR,
+                ..
+            }) => Self::Invalid(Violation::Malformed(
+                "a header is invalid or missing, or Host differs from :authority",
+            )),
+            ReadError::Stream(_) => Self::Cancelled,
+        }
+    }
+}
+
+/// Why a response is not complete.
+#[derive(Debug, thiserror::Error)]
+enum Cut {
+    #[error("the client has cancelled the request")]
+    Cancelled,
+    #[error("the client does not read")]
+    Unread,
+    #[error(transparent)]
+    Body(axum_core::Error),
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+}
+
+/// A request whose head is valid.
+struct Opened<'a> {
+    request: Request<Upload>,
+    reply: Reply<'a>,
+    /// Set until the request body has ended.
+    rest: Option<Rest>,
+}
+
+/// Serves a stream. The connection counts as busy until the client has the whole response.
+pub(super) async fn serve<H: Handler>(
+    shared: Arc<Shared<H>>,
+    resolver: RequestResolver<Transport, Bytes>,
+    stopped: impl Stopped,
+    _running: InFlight,
+) {
+    let mut stopped = pin!(stopped);
+    let opened = match shared.open(resolver).await {
+        Ok(opened) => opened,
+        Err(refusal) => return shared.refuse(refusal),
+    };
+    let Opened {
+        request,
+        mut reply,
+        mut rest,
+    } = opened;
+    // A request that is cancelled before it is read starts no work.
+    if poll_fn(|cx| Poll::Ready(stopped.as_mut().poll(cx).is_ready())).await {
+        reply.unfinished = Some(Code::H3_REQUEST_REJECTED);
+        return shared.refuse(Refusal::Cancelled);
+    }
+    let cancelled = shared.cancelled.load(Relaxed);
+    shared.cancelled.store(cancelled.saturating_sub(1), Relaxed);
+    let responded = {
+        let mut respond = pin!(reply.run(&shared.handler, request, stopped.as_mut()));
+        poll_fn(|cx| {
+            let responded = respond.as_mut().poll(cx);
+            rest.take_if(|rest| rest.as_mut().poll(cx).is_ready());
+            responded
+        })
+        .await
+    };
+    match responded {
+        Ok(()) => {
+            reply.unfinished = None;
+            if let Some(rest) = rest {
+                rest.await;
+            }
+            shared.delivering.fetch_add(1, Relaxed);
+            let _ = stopped.await;
+            shared.delivering.fetch_sub(1, Relaxed);
+        }
+        Err(cut) => {
+            tracing::debug!(error = %cut, "an HTTP/3 response ended early");
+            match cut {
+                Cut::Cancelled | Cut::Unread => reply.unfinished = Some(Code::H3_REQUEST_CANCELLED),
+                // A reset discards all unsent data, including the head.
+                Cut::Body(_) => tokio::task::yield_now().await,
+                Cut::Stream(_) => (),
+            }
+        }
+    }
+}
+
+impl<H> Shared<H> {
+    pub(super) fn new(
+        quic: quinn::Connection,
+        info: Arc<ConnInfo>,
+        limits: ConnLimits,
+        handler: H,
+    ) -> Self {
+        Self {
+            quic,
+            info,
+            limits,
+            handler,
+            delivering: AtomicU32::new(0),
+            errors: AtomicUsize::new(0),
+            cancelled: AtomicUsize::new(0),
+        }
+    }
+
+    /// Reads the head, and finds out whether a body follows.
+    async fn open(
+        &self,
+        resolver: RequestResolver<Transport, Bytes>,
+    ) -> Result<Opened<'_>, Refusal> {
+        let head = within(self.limits.header_timeout, pin!(resolver.resolve_request())).await;
+        let (mut request, stream) = head.ok_or(Refusal::Late)?.map_err(ReadError::from)?;
+        let (response, mut content) = stream.split();
+        let mut reply = Reply {
+            stream: response,
+            info: &self.info,
+            idle: self.limits.idle_timeout,
+            unfinished: Some(Code::H3_MESSAGE_ERROR),
+        };
+        let length = check(&mut request).map_err(|why| {
+            content.stop_sending(Code::H3_MESSAGE_ERROR);
+            Refusal::Invalid(Violation::Malformed(why))
+        })?;
+        let mut content = Content::new(content, length);
+        let wait = match is_usually_empty(&request, length) {
+            true => LATE_END,
+            false => Duration::ZERO,
+        };
+        let ahead = within(Some(wait), pin!(poll_fn(|cx| content.poll_ahead(cx)))).await;
+        ahead.transpose()?;
+        reply.unfinished = Some(Code::H3_INTERNAL_ERROR);
+        let (body, rest) = if content.has_ended() {
+            (Upload::of_reader(Reader::new(Bytes::new(), None, 0)), None)
+        } else {
+            let (body, rest) = Http3Body::new(content);
+            (Upload::of_http3(Box::new(body)), Some(rest))
+        };
+        Ok(Opened {
+            request: request.map(|()| body),
+            reply,
+            rest,
+        })
+    }
+
+    /// Counts a stream that has ended without a handler, and closes a connection that has too many.
+    #[cold]
+    fn refuse(&self, refusal: Refusal) {
+        if self.quic.close_reason().is_some() {
+            return;
+        }
+        let peer = self.info.peer;
+        let (count, limit, what) = match refusal {
+            Refusal::Cancelled => (&self.cancelled, CANCELLED, "too many cancelled requests"),
+            _ => (&self.errors, LOCAL_RESETS, "too many invalid requests"),
+        };
+        match refusal {
+            Refusal::Cancelled => (),
+            Refusal::Late => Reason::Http3StreamLate.report_for(peer),
+            Refusal::Invalid(Violation::TooLarge) => Reason::Http3StreamHeaders.report_for(peer),
+            Refusal::Invalid(violation) => {
+                Reason::Http3StreamProtocol.report_error(peer, &violation);
+            }
+        }
+        if count.fetch_add(1, Relaxed) == limit {
+            Reason::Http3Flood.report_error(peer, &what);
+            self.quic
+                .close(code(Code::H3_EXCESSIVE_LOAD), what.as_bytes());
+        }
+    }
+}
+
+/// Checks what h3 does not (RFC 9114 §4.1.2), and returns the declared length of the body.
+fn check(request: &mut Request<()>) -> Result<Option<u64>, &'static str> {
+    if request.uri().scheme().is_none() && request.method() != Method::CONNECT {
+        return Err("the request has no :scheme and no :path");
+    }
+    let (mut length, mut lines) = (None, 0);
+    for (name, value) in request.headers() {
+        if name == CONTENT_LENGTH {
+            let digits = value.to_str().ok().filter(|text| !text.starts_with('+'));
+            let this = digits.and_then(|digits| digits.parse::<u64>().ok());
+            if this.is_none() || length.is_some_and(|earlier| this != Some(earlier)) {
+                return Err("invalid Content-Length");
+            }
+            (length, lines) = (this, lines + 1);
+        } else if HOP.contains(name) && (name != TE || value != "trailers") {
+            return Err("the request has a header of HTTP/1.1 connections");
+        }
+    }
+    if let Some(length) = length.filter(|_| lines > 1) {
+        request.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    Ok(length)
+}
+
+/// Other requests start at once, because their clients may wait for the response before they send the body.
+fn is_usually_empty(request: &Request<()>, length: Option<u64>) -> bool {
+    match length {
+        Some(length) => length == 0,
+        None if request.method().is_safe() || request.method() == Method::DELETE => {
+            !request.headers().contains_key(EXPECT)
+        }
+        None => false,
+    }
+}
+
+/// Like [`timeout`], but without a timer for work that is ready at once. `None` if the time is over.
+fn within<F: Future>(
+    limit: Option<Duration>,
+    mut work: Pin<&mut F>,
+) -> impl Future<Output = Option<F::Output>> {
+    let mut timer = None;
+    poll_fn(move |cx| match (work.as_mut().poll(cx), limit) {
+        (Poll::Ready(output), _) => Poll::Ready(Some(output)),
+        (Poll::Pending, None) => Poll::Pending,
+        (Poll::Pending, Some(limit)) if limit.is_zero() => Poll::Ready(None),
+        (Poll::Pending, Some(limit)) => {
+            let timer = timer.get_or_insert_with(|| Box::pin(sleep(limit)));
+            timer.as_mut().poll(cx).map(|()| None)
+        }
+    })
+}
+
+/// The response of a stream.
+struct Reply<'a> {
+    stream: ResponseHalf,
+    info: &'a Arc<ConnInfo>,
+    /// How long a client may leave a part of the response unread.
+    idle: Option<Duration>,
+    /// The code of the reset, until the response is complete.
+    unfinished: Option<Code>,
+}
+
+impl Drop for Reply<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            Reason::Http3StreamPanic.report_for(self.info.peer);
+        }
+        if let Some(code) = self.unfinished {
+            self.stream.stop_stream(code);
+        }
+    }
+}
+
+/// What happens while the handler runs.
+enum Event<B> {
+    Response(Response<B>),
+    Interim,
+    Cancelled,
+    Closed,
+}
+
+impl Reply<'_> {
+    async fn run<H: Handler>(
+        &mut self,
+        handler: &H,
+        request: Request<Upload>,
+        mut stopped: Pin<&mut impl Stopped>,
+    ) -> Result<(), Cut> {
+        let (info, idle, stream) = (self.info, self.idle, &mut self.stream);
+        let bare = request.method() == Method::HEAD;
+        let mut awaited = !request.body().is_end_stream() && request.headers().contains_key(EXPECT);
+        let mut hints = EarlyHints::new(stream.send_id().index() as u32);
+        let mut interim = Vec::new();
+        let mut call = pin!(hints.during(info, || handler.call(info, request), drop));
+        let (mut head, mut body) = loop {
+            let event = poll_fn(|cx| {
+                let polled = hints.during(info, || call.as_mut().poll(cx), |h| interim.push(h));
+                if let Poll::Ready(response) = polled {
+                    return Poll::Ready(Event::Response(response));
+                }
+                // The handler has not rejected the request immediately, so it may need the body.
+                if std::mem::take(&mut awaited) {
+                    let mut go_on = Response::new(());
+                    *go_on.status_mut() = StatusCode::CONTINUE;
+                    interim.push(go_on);
+                }
+                if !interim.is_empty() {
+                    return Poll::Ready(Event::Interim);
+                }
+                stopped.as_mut().poll(cx).map(|stopped| match stopped {
+                    Ok(_) => Event::Cancelled,
+                    Err(_) => Event::Closed,
+                })
+            });
+            let event = event.await;
+            if !interim.is_empty() {
+                let heads = std::mem::take(&mut interim);
+                Box::pin(send_interim(stream, heads, idle, info)).await?;
+            }
+            match event {
+                Event::Response(response) => break response.into_parts(),
+                Event::Interim => (),
+                Event::Cancelled => return Err(Cut::Cancelled),
+                Event::Closed => {
+                    let _ = Box::pin(timeout(ARRIVAL, call.as_mut())).await;
+                    return Err(Cut::Cancelled);
+                }
+            }
+        };
+        settle(&mut head.headers, &body);
+        let head = Response::from_parts(head, ());
+        write(pin!(stream.send_response(head)), idle, info).await?;
+        while !bare && !body.is_end_stream() {
+            let next = poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
+                Poll::Ready(next) => Poll::Ready(next.transpose().map_err(Cut::Body)),
+                Poll::Pending => stopped.as_mut().poll(cx).map(|_| Err(Cut::Cancelled)),
+            });
+            let Some(frame) = next.await? else {
+                break;
+            };
+            match frame.into_data() {
+                Ok(mut data) => {
+                    while !data.is_empty() {
+                        let piece = data.split_to(data.len().min(PIECE));
+                        write(pin!(stream.send_data(piece)), idle, info).await?;
+                    }
+                }
+                Err(frame) => {
+                    if let Ok(trailers) = frame.into_trailers() {
+                        if !trailers.is_empty() {
+                            write(pin!(stream.send_trailers(trailers)), idle, info).await?;
+                        }
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(stream.finish().await?)
+    }
+}
+
+async fn send_interim(
+    stream: &mut ResponseHalf,
+    heads: Vec<Response<()>>,
+    idle: Option<Duration>,
+    info: &ConnInfo,
+) -> Result<(), Cut> {
+    for head in heads {
+        write(pin!(stream.send_response(head)), idle, info).await?;
+    }
+    Ok(())
+}
+
+/// Sends a frame as fast as the client reads it.
+///
+/// quinn wakes the task when the client takes more, and when the stream could send but others come first on a slow
+/// connection. So the client does not read if nothing but the timer wakes the task.
+fn write<F: Future<Output = Result<(), StreamError>>>(
+    mut frame: Pin<&mut F>,
+    idle: Option<Duration>,
+    info: &ConnInfo,
+) -> impl Future<Output = Result<(), Cut>> {
+    let mut timer: Option<Pin<Box<Sleep>>> = None;
+    poll_fn(move |cx: &mut Context<'_>| {
+        if let Poll::Ready(written) = frame.as_mut().poll(cx) {
+            return Poll::Ready(written.map_err(Cut::Stream));
+        }
+        let Some(idle) = idle else {
+            return Poll::Pending;
+        };
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep(idle)));
+        if !timer.is_elapsed() {
+            timer.as_mut().reset(Instant::now() + idle);
+        }
+        ready!(timer.as_mut().poll(cx));
+        Reason::Http3StreamUnread.report_for(info.peer);
+        Poll::Ready(Err(Cut::Unread))
+    })
+}

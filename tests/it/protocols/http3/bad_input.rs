@@ -1,0 +1,178 @@
+//! Invalid requests, and those above a limit.
+
+use super::*;
+
+const STREAMS: &str = "http3_streams_reset";
+
+#[tokio::test]
+async fn an_invalid_request_ends_only_its_stream() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::to(upstream.url());
+    let (quic, _socket) = edge.dial().await;
+    let malformed = End::Reset(Code::H3_MESSAGE_ERROR);
+    let heads: [Fields<'_>; 12] = [
+        &[("connection", "close")],
+        &[("transfer-encoding", "chunked")],
+        &[("upgrade", "websocket")],
+        &[("te", "gzip")],
+        &[("host", "other.test")],
+        &[("X-Upper", "1")],
+        &[("authorization", "hidden\r\nx: 1")],
+        &[(":unknown", "1")],
+        &[("content-length", "+0")],
+        &[("content-length", "none")],
+        &[("content-length", "0"), ("content-length", "1")],
+        &[("content-length", "5")],
+    ];
+    for headers in heads {
+        let end = exchange(&quic, &head("POST", headers)).await;
+        assert_eq!(end, malformed, "{headers:?}");
+    }
+    let get = head("GET", &[]);
+    let (cut, unexpected) = (Code::H3_FRAME_ERROR, Code::H3_FRAME_UNEXPECTED);
+    for (sent, expected) in [
+        (
+            fields(&[(":method", "GET"), (":authority", HOST)]),
+            malformed,
+        ),
+        (fields(&[(":path", "/"), (":authority", HOST)]), malformed),
+        (Vec::new(), End::Reset(Code::H3_REQUEST_INCOMPLETE)),
+        (get[..get.len() - 1].to_vec(), End::Reset(cut)),
+        (frame(4, b""), End::Reset(unexpected)),
+        (
+            frame(RESERVED, b"").repeat(2000),
+            End::Reset(Code::H3_EXCESSIVE_LOAD),
+        ),
+        (
+            head("GET", &[("host", HOST), ("host", "other.test")]),
+            End::Status(400),
+        ),
+    ] {
+        assert_eq!(exchange(&quic, &sent).await, expected);
+    }
+    assert!(upstream.requests().is_empty());
+    assert_eq!(exchange(&quic, &get).await, End::Status(200));
+    edge.reported(STREAMS, "protocol").await;
+    assert!(!edge.process.output().contains("hidden"));
+}
+
+#[tokio::test]
+async fn a_broken_body_never_reaches_the_upstream_as_a_whole_one() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::to(upstream.url());
+    let (quic, _socket) = edge.dial().await;
+    let (ab, four) = (frame(DATA, b"ab"), [("content-length", "4")]);
+    let cases: [(Fields<'_>, Vec<u8>); 5] = [
+        (&four, Vec::new()),
+        (&four, ab.repeat(2)),
+        (&[], frame_header(DATA, 2)),
+        (&[], frame_header(HEADERS, 1 << 40)),
+        (&[], frame(DATA, b"").repeat(2000)),
+    ];
+    for (at, (headers, rest)) in cases.into_iter().enumerate() {
+        let sent = [head("POST", headers), ab.clone(), rest].concat();
+        assert_eq!(exchange(&quic, &sent).await, End::Status(400), "{at}");
+    }
+    assert!(upstream.requests().iter().all(|seen| !seen.complete));
+}
+
+#[tokio::test]
+async fn heads_have_the_limits_of_http2() {
+    let upstream = TestUpstream::echo();
+    let limits = json!({"max_header_bytes": "2KiB", "max_uri": "1KiB", "max_headers": 20});
+    let edge = Edge::limited(upstream.url(), limits);
+    let mut client = edge.client().await;
+    let long = "a".repeat(3000);
+    let cases: [(&str, Fields<'_>, u16); 4] = [
+        (&long, &[], 414),
+        ("", &[("x-long", &long)], 431),
+        ("", &[("x-many", "1"); 21], 431),
+        ("", &[("cookie", "a=1"); 100], 200),
+    ];
+    for (path, headers, status) in cases {
+        let response = client.get(&format!("/{path}"), headers).await;
+        assert_eq!(response.status(), status);
+    }
+    // Each of these bytes is a whole header of the static table.
+    let packed = frame(HEADERS, &[&[0, 0][..], &[0xdd; 5000]].concat());
+    for sent in [frame_header(HEADERS, 1 << 40), packed] {
+        let (_send, recv) = raw(&client.quic, &sent).await;
+        assert_eq!(end_of(recv).await, End::Status(431));
+    }
+    edge.reported(STREAMS, "headers_too_large").await;
+}
+
+#[tokio::test]
+async fn a_head_that_does_not_end_is_reset() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::limited(upstream.url(), json!({"header_timeout": "200ms"}));
+    let (quic, _socket) = edge.dial().await;
+    let (_send, recv) = raw(&quic, &head("GET", &[])[..12]).await;
+    assert_eq!(end_of(recv).await, End::Reset(Code::H3_REQUEST_INCOMPLETE));
+    edge.reported(STREAMS, "header_timeout").await;
+}
+
+#[tokio::test]
+async fn an_early_response_reaches_a_client_that_sends_everything_first() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::limited(upstream.url(), json!({"max_body": "1KiB"}));
+    let mut client = edge.client().await;
+    for headers in [&[("content-length", "3000000")][..], &[]] {
+        let mut stream = client.open("POST", "/", headers).await;
+        let sent = stream.send_data(vec![0; 3_000_000].into());
+        soon(sent).await.unwrap();
+        stream.finish().await.unwrap();
+        assert_eq!(response(&mut stream).await.unwrap().status(), 413);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_upload_gets_no_continue_and_is_stopped_without_an_error() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::limited(upstream.url(), json!({"max_body": "1KiB"}));
+    let (quic, _socket) = edge.dial().await;
+    let headers = [("content-length", "3000000"), ("expect", "100-continue")];
+    let (send, recv) = raw(&quic, &head("POST", &headers)).await;
+    assert_eq!(end_of(recv).await, End::Status(413));
+    let stopped = soon(send.stopped()).await.unwrap();
+    assert_eq!(stopped, Some(code(Code::H3_NO_ERROR)));
+}
+
+#[tokio::test]
+async fn floods_close_the_connection() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::to(upstream.url());
+    let invalid = head("GET", &[("connection", "close")]);
+    for cancels in [true, false] {
+        let (quic, _socket) = edge.dial().await;
+        for _ in 0..2000 {
+            let Ok((mut send, mut recv)) = soon(quic.open_bi()).await else {
+                break;
+            };
+            if cancels {
+                let _ = send.write_all(&head("GET", &[])).await;
+                let _ = recv.stop(code(Code::H3_REQUEST_CANCELLED));
+            } else {
+                let _ = send.write_all(&invalid).await;
+            }
+        }
+        assert_eq!(closed(&quic).await, Code::H3_EXCESSIVE_LOAD);
+    }
+    edge.reported("connections_closed", "http3_flood").await;
+    assert_eq!(edge.client().await.get("/", &[]).await.status(), 200);
+}
+
+#[tokio::test]
+async fn the_control_stream_skips_unknown_frames_and_limits_the_others() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::to(upstream.url());
+    let (quic, _socket) = edge.dial().await;
+    let mut control = quic.open_uni().await.unwrap();
+    let unknown = frame(RESERVED, &[0; 1000]).repeat(2000);
+    let start = [vec![0], frame(4, b""), unknown].concat();
+    soon(control.write_all(&start)).await.unwrap();
+    assert_eq!(exchange(&quic, &head("GET", &[])).await, End::Status(200));
+    control.write_all(&frame_header(7, 1 << 40)).await.unwrap();
+    assert_ne!(closed(&quic).await, Code::H3_NO_ERROR);
+    edge.reported("connections_closed", "http3_protocol").await;
+}

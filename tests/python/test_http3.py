@@ -1,0 +1,54 @@
+"""HTTP/3 requests, with aioquic as the client. test_quic.py tests the connections."""
+
+import json
+
+import pytest
+from conftest import until
+from test_quic import Client, resources
+
+HTTP3 = {"tls": {"http3": True}}
+
+
+def request(client, method, headers=(), parts=()):
+    """Sends each part of the body in packets of its own, and returns the response."""
+    stream = client.connect().quic.get_next_available_stream_id()
+    head = [(":method", method), (":scheme", "https"), (":authority", client.name), (":path", "/"), *headers]
+    response = client.responses[stream] = {"status": None, "body": b"", "ended": False}
+    client.http.send_headers(stream, [(name.encode(), value.encode()) for name, value in head])
+    for at, part in enumerate(parts):
+        client.step()
+        client.http.send_data(stream, part, at == len(parts) - 1)
+    client.run(lambda: response["ended"])
+    return response
+
+
+@pytest.mark.parametrize(
+    ("method", "headers", "parts"),
+    [
+        ("GET", [], [b""]),
+        ("POST", [("content-length", "0")], [b""]),
+        ("POST", [("content-length", "200002")], [b"a", b"", b"b" * 200_000, b"c", b""]),
+    ],
+)
+def test_upstream_gets_the_body_that_was_sent(gateway, echo, method, headers, parts):
+    client = Client(gateway(HTTP3, resources(echo)).tls_port)
+    seen = json.loads(request(client, method, headers, parts)["body"])
+    assert seen["body"].encode() == b"".join(parts)
+    assert "transfer-encoding" not in seen["headers"]
+    assert seen["headers"]["x-forwarded-host"] == "shop.test"
+
+
+def test_requests_beyond_the_limit_of_streams_wait(gateway, echo):
+    client = Client(gateway({**HTTP3, "limits": {"max_http2_streams": 4}}, resources(echo)).tls_port)
+    responses = [client.send(f"/{n}") for n in range(40)]
+    client.run(lambda: all(response["ended"] for response in responses))
+    assert [json.loads(response["body"])["path"] for response in responses] == [f"/{n}" for n in range(40)]
+
+
+def test_module_and_access_log_show_the_version(gateway, echo):
+    bundle = resources(echo)
+    bundle["modules"] = [{"name": "show", "source": "export const requestHandler = (c) => c.client.cf.httpProtocol;"}]
+    bundle["routes"][0]["modules"] = [{"name": "show"}]
+    started = gateway(HTTP3, bundle, log={"format": "json"})
+    assert Client(started.tls_port).get()["body"] == b"HTTP/3"
+    until(lambda: '"protocol":"HTTP/3.0"' in started.log(), started.log)
