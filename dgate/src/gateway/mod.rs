@@ -164,7 +164,7 @@ impl DGate {
             .measure(&mut req)
             .expose_module_errors(settings.expose_module_errors);
         settings.prepare(&ctx, &req);
-        let has_http3 = alt_svc::prepare(conn, &ctx, host.as_ref());
+        let has_http3 = alt_svc::prepare(&edge.https, conn, &ctx, host.as_ref());
         let mut handshake = None;
         let work = match sound {
             Err(error) => edge
