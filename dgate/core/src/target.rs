@@ -193,6 +193,46 @@ impl Target {
             ..self.clone()
         }
     }
+    /// Whether the host starts like `_web._tcp.`. The second label is not always a protocol: Consul has a tag there.
+    #[doc(hidden)]
+    pub fn has_srv_name(&self) -> bool {
+        self.srv_parts().is_some()
+    }
+    /// Whether the host is looked up as SRV. With a port, it is an ordinary name.
+    #[doc(hidden)]
+    pub fn is_srv(&self) -> bool {
+        self.has_srv_name() && !self.authority.contains(':')
+    }
+    /// The service and the domain of an SRV name.
+    fn srv_parts(&self) -> Option<(&str, &str)> {
+        let (service, rest) = self.host.strip_prefix('_')?.split_once('.')?;
+        let (_, domain) = rest.strip_prefix('_')?.split_once('.')?;
+        let domain = domain.trim_end_matches('.');
+        (!service.is_empty() && !domain.is_empty()).then_some((service, domain))
+    }
+    /// The target for the port of an SRV record. Its host is the domain of the SRV name: many servers reject
+    /// underscores, and the host in the record must not decide which certificate is valid (RFC 9525 §6.1.1).
+    pub(crate) fn of_srv_record(&self, port: u16) -> Self {
+        let host = match self.srv_parts() {
+            // All services of Consul share this domain. It also knows each of them by the longer name.
+            Some((service, domain))
+                if domain.starts_with("service.") && domain.ends_with(".consul") =>
+            {
+                format!("{service}.{domain}")
+            }
+            Some((_, domain)) => domain.to_owned(),
+            None => self.host.to_string(),
+        };
+        let target = Self {
+            authority: host.as_str().into(),
+            host: host.into(),
+            ..self.clone()
+        };
+        match port == self.port {
+            true => target,
+            false => target.with_port(port),
+        }
+    }
     /// The addresses to which the target is pinned.
     pub(crate) fn addresses(&self) -> Option<(IpAddr, Option<IpAddr>)> {
         Some((self.at?, self.or.0))

@@ -45,6 +45,12 @@ impl Control {
         self.writer.lock().compiler.quota.clone()
     }
 
+    /// The DNS servers of the services.
+    #[cfg(any(feature = "cli", all(feature = "admin", feature = "js")))]
+    pub(crate) fn resolvers(&self) -> Arc<dgate_core::upstream::Resolvers> {
+        self.writer.lock().compiler.resolvers.clone()
+    }
+
     /// Compiles the committed state with other global settings, and activates it.
     pub(super) fn compile_with(&self, globals: Globals) -> Result<(), Rejection> {
         let mut writer = self.writer.lock();

@@ -8,6 +8,7 @@ use crate::fetch::Fetch;
 use crate::status::Outcome;
 use crate::vary::Key;
 use crate::visit::{Shared, Visit, host, path_and_query};
+use dgate_core::upstream::HoldCookies;
 use dgate_core::{BoxError, Error, ErrorKind, Exchange, Next, Request, Response};
 use http::{HeaderMap, Uri, header};
 use std::sync::Arc;
@@ -55,7 +56,13 @@ pub(crate) async fn answer(
             .reports
             .hit(visit.respond(entry, req.headers(), Some(now)))),
         // The box keeps the future of a hit small.
-        None => Box::pin(miss(visit, found, asked, req, next)).await,
+        None => {
+            // The sticky cookie of a service is for this client, and must not keep the response from being stored.
+            HoldCookies::begin(ctx);
+            let mut response = Box::pin(miss(visit, found, asked, req, next)).await?;
+            HoldCookies::release(ctx, response.headers_mut());
+            Ok(response)
+        }
     }
 }
 
@@ -194,6 +201,8 @@ async fn pass(
     let (is_safe, host) = (req.method().is_safe() || ctx.is_shadow(), host(ctx, &req));
     let mut response = next.run(req).await?;
     take_tags(response.headers_mut());
+    // A handler further out may have sent an earlier request through the cache.
+    HoldCookies::release(ctx, response.headers_mut());
     if !is_safe && response.status().as_u16() < 400 {
         let is_own = |uri: &Uri| {
             uri.authority()

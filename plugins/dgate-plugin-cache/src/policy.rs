@@ -52,6 +52,19 @@ fn names(field: &str, list: &[String]) -> Result<Vec<HeaderName>, FieldError> {
     list.iter().enumerate().map(name).collect()
 }
 
+/// Whether a `Cookie` header has only the sticky cookie of the service, which the upstream does not see.
+fn is_only_sticky(ctx: &Exchange, line: &HeaderValue) -> bool {
+    let sticky = ctx.route().and_then(|route| route.sticky_cookie.as_deref());
+    sticky.is_some_and(|sticky| cookie_names(line).all(|name| name == sticky.as_bytes()))
+}
+
+fn cookie_names(line: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+    let pairs = line.as_bytes().split(|byte| *byte == b';');
+    pairs
+        .filter_map(|pair| pair.split(|byte| *byte == b'=').next())
+        .map(<[u8]>::trim_ascii)
+}
+
 impl Policy {
     pub(crate) fn new(config: CacheConfig) -> Result<Self, FieldError> {
         let has = |name: &str| {
@@ -111,6 +124,7 @@ impl Policy {
         for (name, value) in headers {
             match *name {
                 header::AUTHORIZATION | header::PROXY_AUTHORIZATION => sender = Sender::Person,
+                header::COOKIE if is_only_sticky(ctx, value) => {}
                 header::COOKIE if !knows_cookies() => sender = sender.max(Sender::WithCookies),
                 header::COOKIE if self.has_bypass_cookie(value) => return None,
                 // Only the upstream can judge these (RFC 9111 §4.3.2).
@@ -142,11 +156,7 @@ impl Policy {
     }
 
     fn has_bypass_cookie(&self, line: &HeaderValue) -> bool {
-        let pairs = line.as_bytes().split(|byte| *byte == b';');
-        let mut names = pairs
-            .filter_map(|pair| pair.split(|byte| *byte == b'=').next())
-            .map(<[u8]>::trim_ascii);
-        names.any(|name| {
+        cookie_names(line).any(|name| {
             self.config
                 .bypass
                 .cookies

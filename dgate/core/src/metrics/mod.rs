@@ -16,6 +16,8 @@ mod watch;
 pub use plugins::{Counter, Gauge};
 pub use routes::RouteMetrics;
 pub use tally::{Counts, Subject, Tally, since, tallies, tally};
+#[doc(hidden)]
+pub use watch::SrvSeen;
 pub use watch::{Seen, Watched, watch, watched};
 
 pub(crate) use {

@@ -21,6 +21,24 @@ pub struct Seen {
     pub inflight: Option<u64>,
     /// Requests waiting in a queue.
     pub waiting: Option<u64>,
+    /// During a slow start, the percentage of its weight that the endpoint has.
+    #[doc(hidden)]
+    pub slow_start: Option<u8>,
+    /// The SRV record that the endpoint comes from.
+    #[doc(hidden)]
+    pub srv: Option<SrvSeen>,
+}
+
+/// The SRV record of an endpoint.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SrvSeen {
+    /// The host in the URL of the service.
+    pub name: Box<str>,
+    /// The lowest number serves first.
+    pub priority: u16,
+    /// The weight among the records of the same priority.
+    pub weight: u16,
 }
 
 /// An object with a state.

@@ -28,6 +28,7 @@ use tower_layer::Layer;
 pub struct UpstreamBuilder {
     urls: Vec<(String, u32)>,
     balancing: LoadBalancerConfig,
+    sticky_key: Option<Vec<u8>>,
     retry: Option<RetryConfig>,
     breaker: Option<BreakerConfig>,
     health: Option<HealthConfig>,
@@ -55,7 +56,7 @@ pub struct UpstreamBuilder {
 
 impl UpstreamBuilder {
     /// Adds an endpoint: an `http://`, `https://` or `h2c://` URL with an optional base path, or a unix socket such as
-    /// `unix:/run/app.sock` or `unix:/run/app.sock:/base`.
+    /// `unix:/run/app.sock` or `unix:/run/app.sock:/base`. A host such as `_web._tcp.shop.internal` is looked up as SRV.
     pub fn endpoint(self, url: impl Into<String>) -> Self {
         self.weighted(url, 1)
     }
@@ -72,6 +73,12 @@ impl UpstreamBuilder {
     /// Sets how requests are distributed over the endpoints.
     pub fn load_balancer(mut self, config: LoadBalancerConfig) -> Self {
         self.balancing = config;
+        self
+    }
+    /// Sets the secret for the cookie of [`LoadBalancerConfig::sticky`]. Processes with the same secret understand each
+    /// other's cookies. By default, each process has a random one.
+    pub fn sticky_key(mut self, key: impl Into<Vec<u8>>) -> Self {
+        self.sticky_key = Some(key.into());
         self
     }
     /// Adds a circuit breaker for each endpoint or for the whole upstream, depending on its `scope`.
@@ -194,12 +201,35 @@ impl UpstreamBuilder {
         self
     }
 
+    /// Checks that all URLs can speak the HTTP/2 that [`Self::grpc_web`] needs.
+    ///
+    /// # Errors
+    /// The message for the field `grpc_web`.
+    #[doc(hidden)]
+    pub fn check_grpc_web<'a>(
+        protocol: Protocol,
+        urls: impl Iterator<Item = &'a str>,
+    ) -> Result<(), &'static str> {
+        let mut targets = urls.filter_map(|url| Target::endpoint(url).ok());
+        let is_plain = |target: Target| !target.https() && !target.h2c();
+        if protocol == Protocol::Http1 || protocol == Protocol::Auto && targets.any(is_plain) {
+            return Err(
+                "`grpc_web` needs a service that speaks HTTP/2: use h2c:// URLs or `protocol: h2c` without TLS, or https:// URLs without `protocol: http1`",
+            );
+        }
+        Ok(())
+    }
+
     /// Builds the upstream. It does not connect yet.
     ///
     /// # Errors
     /// An invalid URL, or invalid settings for TLS, connections or cookies.
     pub fn build(self) -> Result<Upstream, BoxError> {
         self.connections.check()?;
+        self.balancing.check_sticky()?;
+        if self.grpc_web {
+            Self::check_grpc_web(self.protocol, self.urls.iter().map(|(url, _)| url.as_str()))?;
+        }
         let mut urls = Vec::with_capacity(self.urls.len());
         for (url, weight) in &self.urls {
             urls.push((Target::endpoint(url)?, *weight));
@@ -221,10 +251,12 @@ impl UpstreamBuilder {
             let client = older.endpoints.client();
             client.header_case == self.header_case
                 && client.protocol == self.protocol
+                && client.proxy_protocol == self.proxy_protocol
                 && client.tls.same(&self.tls)
         });
         let client = Client {
             protocol: self.protocol,
+            proxy_protocol: self.proxy_protocol,
             header_case: self.header_case,
             limits: Limits::of(&self.connections),
             tls: match older {
@@ -243,6 +275,7 @@ impl UpstreamBuilder {
         let config = EndpointsConfig {
             urls,
             balancing: self.balancing,
+            sticky_key: self.sticky_key,
             breaker: breaker(Scope::Endpoint),
             health: self.health,
             name: self.name,
@@ -285,6 +318,7 @@ impl UpstreamBuilder {
                 .breaker
                 .and_then(|config| FallbackLayer::fixed(&config.fallback?)),
             custom: CustomLayers::new(&self.layers),
+            grpc_web: self.grpc_web,
             cut: Cut::Segments(0),
             timeouts: self.timeouts,
         }))

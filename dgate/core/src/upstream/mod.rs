@@ -18,9 +18,11 @@ mod dispatch;
 mod endpoint;
 mod fetcher;
 mod forward;
+mod grpc;
 mod hop;
 mod protection;
 mod referenced;
+mod srv;
 mod stack;
 
 pub use builder::UpstreamBuilder;
@@ -33,10 +35,14 @@ pub use config::{
 pub use endpoint::{
     ActiveConfig, Balancing, HashKey, HealthConfig, LoadBalancerConfig, PassiveConfig,
 };
+#[doc(hidden)]
+pub use endpoint::{HoldCookies, Resolvers};
 pub use fetcher::Fetcher;
 #[doc(hidden)]
 pub use forward::CookieRules;
 pub use hop::{Via, join_cookies};
+#[doc(hidden)]
+pub use srv::SrvRecord;
 
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::{Client, Exchange};

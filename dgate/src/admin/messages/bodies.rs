@@ -121,6 +121,12 @@ pub(crate) struct StatsRow {
     pub(crate) inflight: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<u64>,
+    /// For an endpoint from an SRV record, its priority. The lowest number serves first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) priority: Option<u16>,
+    /// For an endpoint in its slow start, the percentage of its weight that it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slow_start_percent: Option<u8>,
     /// For a route with requests in the last five minutes, in both versions of a rollout. Only the 100 busiest routes and
     /// the 100 with the most errors keep their latencies.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -91,6 +91,7 @@ pub(super) fn run(control: &Control, task: Task) -> Answer<Tried> {
             modules: &modules,
             route: route.as_ref(),
             secrets: &secrets,
+            resolvers: control.resolvers(),
             record: &record,
         };
         begun = Instant::now();

@@ -34,7 +34,16 @@ fn tables(stats: &messages::Stats) -> String {
     let ms = |seconds: Option<f64>| seconds.map_or(String::new(), |s| milliseconds(s * 1000.0));
     let mut tables = Vec::new();
     for (head, rows) in lists.into_iter().filter(|(_, rows)| !rows.is_empty()) {
-        let mut table = Table::new(vec![head, "count", "errors", "p50", "p90", "p99"]);
+        let mut table = Table::new(vec![
+            head,
+            "count",
+            "errors",
+            "p50",
+            "p90",
+            "p99",
+            "priority",
+            "slow start",
+        ]);
         for row in rows {
             table.row(vec![
                 name(row),
@@ -43,6 +52,8 @@ fn tables(stats: &messages::Stats) -> String {
                 ms(row.latency.p50),
                 ms(row.latency.p90),
                 ms(row.latency.p99),
+                row.priority.map_or(String::new(), |n| n.to_string()),
+                (row.slow_start_percent).map_or(String::new(), |n| format!("{n}%")),
             ]);
         }
         tables.push(table.text());

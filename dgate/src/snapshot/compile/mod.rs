@@ -32,7 +32,7 @@ use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
 use dgate_core::plugin::{PluginHost, Setup};
 use dgate_core::quota::Quota;
-use dgate_core::upstream::Via;
+use dgate_core::upstream::{Resolvers, Via};
 use dgate_core::{Pipeline, PipelineLayer, Registry};
 use http::Method;
 pub(crate) use matching::Matching;
@@ -64,6 +64,8 @@ pub struct Compiler {
     pub(crate) quota: Quota,
     /// The records and shared values of plugins.
     pub(crate) plugin_host: PluginHost,
+    /// The DNS servers of all services.
+    pub(crate) resolvers: Arc<Resolvers>,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: crate::js::Engine,
@@ -155,6 +157,7 @@ impl Compiler {
             upstream_layers: Vec::new(),
             quota: Quota::default(),
             plugin_host: PluginHost::default(),
+            resolvers: Arc::default(),
             generation: 0,
             lacks_tls: false,
             has_proxy_in_front: false,

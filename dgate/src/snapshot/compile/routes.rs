@@ -389,6 +389,7 @@ impl Run<'_> {
         info.service = spec.service.as_deref().map(Into::into);
         if let Some(Spec::Service(service)) = inputs.service.as_ref().map(|s| &s.spec) {
             info.service_tags.clone_from(&service.tags);
+            info.sticky_cookie.clone_from(&service.load_balancer.sticky);
             info.service_urls = service.urls.iter().map(|e| e.url().to_owned()).collect();
         }
         let timeouts = [Some(&spec.timeouts), service.map(|s| &s.timeouts)];

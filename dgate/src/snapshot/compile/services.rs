@@ -4,7 +4,7 @@ use super::{Run, Warning, secrets};
 use crate::config::join;
 use crate::resource::{self, Key, Kind, Spec, Stored};
 use dgate_core::Upstream;
-use dgate_core::upstream::{Balancing, CookieRules, TlsConfig};
+use dgate_core::upstream::{Balancing, CookieRules, TlsConfig, UpstreamBuilder};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
@@ -29,6 +29,30 @@ impl KeptService {
 pub(super) fn has_secret_key(spec: &resource::Service) -> bool {
     let text = spec.tls.as_ref().and_then(|tls| tls.client_key.as_ref());
     text.is_some_and(|text| secrets::mentions(&Json::String(text.clone())))
+}
+
+/// Warnings about SRV names and slow starts that other settings turn off.
+fn without_effect(key: &Key, spec: &resource::Service) -> Vec<Warning> {
+    let urls = (spec.urls.iter()).filter_map(|url| url.url().parse::<dgate_core::Target>().ok());
+    let mut details: Vec<_> = urls
+        .filter(|url| url.has_srv_name() && !url.is_srv())
+        .map(|url| {
+            format!(
+                "`{}` has a port, so it is an ordinary host name: remove the port to use its SRV records",
+                url.authority()
+            )
+        })
+        .collect();
+    let balancing = &spec.load_balancer;
+    if balancing.policy == Balancing::Hash && balancing.slow_start.get().is_some() {
+        let detail = "`slow_start` has no effect with `policy: hash`: remove it, or use `sticky` with another policy";
+        details.push(detail.to_owned());
+    }
+    let warning = |detail| Warning {
+        key: key.clone(),
+        detail,
+    };
+    details.into_iter().map(warning).collect()
 }
 
 impl Run<'_> {
@@ -57,7 +81,9 @@ impl Run<'_> {
                 stored: stored.clone(),
                 upstream,
                 secrets,
-                warnings: self.unguarded(key, stored, spec).into_iter().collect(),
+                warnings: (self.unguarded(key, stored, spec).into_iter())
+                    .chain(without_effect(key, spec))
+                    .collect(),
             };
             let of_namespace = self.kept.services.entry(key.namespace.clone());
             of_namespace.or_default().insert(key.name.clone(), kept);
@@ -172,6 +198,17 @@ impl Run<'_> {
             self.invalid(key, "/load_balancer/on", detail);
             sound = false;
         }
+        if let Err(detail) = spec.load_balancer.check_sticky() {
+            self.invalid(key, "/load_balancer/sticky", detail);
+            sound = false;
+        }
+        let urls = spec.urls.iter().map(|endpoint| endpoint.url());
+        if spec.grpc_web
+            && let Err(detail) = UpstreamBuilder::check_grpc_web(spec.protocol, urls)
+        {
+            self.invalid(key, "/grpc_web", detail);
+            sound = false;
+        }
         let connections = spec.connections.clone().unwrap_or_default();
         if let Err(detail) = connections.check() {
             self.invalid(key, "/connections/max_response_header_bytes", detail);
@@ -206,6 +243,7 @@ impl Run<'_> {
         let mut builder = Upstream::builder()
             .named(&*key.namespace, &*key.name)
             .load_balancer(spec.load_balancer.clone())
+            .resolver(self.compiler.resolvers.clone())
             .retry(retry)
             .timeouts(&spec.timeouts)
             .connections(connections)
@@ -218,6 +256,11 @@ impl Run<'_> {
             .header_case(spec.header_case)
             .disable_query_params(spec.disable_query_params)
             .hide_dgate_headers(spec.hide_dgate_headers);
+        if spec.load_balancer.sticky.is_some() {
+            // A state with another key, as when a node joins a cluster, shares no service with this one.
+            let purpose: [&[u8]; 3] = [b"sticky", key.namespace.as_bytes(), key.name.as_bytes()];
+            builder = builder.sticky_key(self.state.derive_key(&purpose));
+        }
         if let Some(breaker) = &spec.circuit_breaker {
             builder = builder.breaker(breaker.clone());
         }

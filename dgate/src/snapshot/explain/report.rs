@@ -186,6 +186,12 @@ pub(crate) struct ExplainedService {
     pub(crate) name: String,
     /// The policy of its load balancer.
     pub(crate) load_balancer: String,
+    /// The name of its sticky cookie.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sticky: Option<String>,
+    /// The time of its slow start, such as `30s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slow_start: Option<String>,
     /// The state of its circuit breaker with scope `service`: `closed`, `half_open` or `open`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) breaker: Option<String>,
@@ -205,8 +211,14 @@ pub(crate) struct ExplainedService {
 pub(crate) struct ExplainedEndpoint {
     /// As in the statistics.
     pub(crate) url: String,
-    /// The weight of the URL.
+    /// The weight of the URL, or of the SRV record.
     pub(crate) weight: u32,
+    /// The priority of the SRV record. The lowest number serves first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) priority: Option<u16>,
+    /// During a slow start, the percentage of its weight that it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slow_start_percent: Option<u8>,
     /// `healthy`, `unhealthy`, `ejected`, `unreachable` or `unresolved`. Absent if nothing is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) health: Option<String>,

@@ -64,20 +64,33 @@ pub(super) fn explain(
             report.reject(error);
         }
         let sent = sent.and_then(Result::ok);
-        endpoints.extend(addresses.into_iter().map(|(url, seen)| ExplainedEndpoint {
-            url,
-            weight: declared.weight(),
-            health: seen.health.map(str::to_owned),
-            breaker: seen.breaker.map(str::to_owned),
-            upstream_url: sent.as_ref().map(|sent| sent.url.clone()),
-            host: sent.as_ref().map(|sent| sent.host.clone()),
-        }));
+        for (url, seen) in addresses {
+            let mut sent = sent.clone();
+            if let Some(own) = seen.srv.as_ref().and_then(|_| target_of(&url)) {
+                let own = forwarding.request_for(&own, declared.url(), ctx, req);
+                sent = own.and_then(Result::ok);
+            }
+            let record = seen.srv.as_ref().filter(|_| declared.weight() > 0);
+            endpoints.push(ExplainedEndpoint {
+                url,
+                weight: record.map_or(declared.weight(), |record| record.weight.into()),
+                priority: seen.srv.as_ref().map(|record| record.priority),
+                slow_start_percent: seen.slow_start,
+                health: seen.health.map(str::to_owned),
+                breaker: seen.breaker.map(str::to_owned),
+                upstream_url: sent.as_ref().map(|sent| sent.url.clone()),
+                host: sent.map(|sent| sent.host),
+            });
+        }
     }
+    let slow_start = service.load_balancer.slow_start_time();
     let breaker = service.circuit_breaker.as_ref();
     let retry = service.retry.clone().unwrap_or_default();
     let described = ExplainedService {
         name: service.name.clone(),
         load_balancer: word(&service.load_balancer.policy),
+        sticky: service.load_balancer.sticky.clone(),
+        slow_start: slow_start.map(|time| units::Duration::from(time).to_string()),
         breaker: states.get("").and_then(|s| s.breaker).map(str::to_owned),
         fallback: breaker.and_then(|b| b.fallback.as_ref()?.service.clone()),
         endpoints,
@@ -113,8 +126,24 @@ fn states_of(service: &Service) -> BTreeMap<String, Seen> {
     states
 }
 
-/// The addresses of a URL that have a state, or else the URL itself.
+/// The URL in the name of an endpoint, without the address after it.
+fn target_of(name: &str) -> Option<Target> {
+    name.split(' ').next()?.parse().ok()
+}
+
+/// The SRV records of a URL by priority, or its addresses that have a state, or else the URL itself.
 fn addresses(target: &Target, states: &BTreeMap<String, Seen>) -> Vec<(String, Seen)> {
+    let is_own = |seen: &Seen| (seen.srv.as_ref()).is_some_and(|r| *r.name == *target.host());
+    let records = states
+        .iter()
+        .filter(|(_, seen)| target.is_srv() && is_own(seen));
+    let mut records: Vec<_> = records
+        .map(|(name, seen)| (name.clone(), seen.clone()))
+        .collect();
+    if !records.is_empty() {
+        records.sort_by_key(|(_, seen)| seen.srv.as_ref().map(|record| record.priority));
+        return records;
+    }
     let (url, prefix) = (target.to_string(), format!("{target} ("));
     let resolved = states.range(prefix.clone()..);
     let resolved = resolved.take_while(|(name, _)| name.starts_with(&prefix));

@@ -1,6 +1,7 @@
 //! The interface for resolving host names.
 
 use crate::body::{BoxError, BoxFuture};
+use crate::upstream::srv::SrvRecord;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -20,6 +21,18 @@ pub trait Resolve: Send + Sync + 'static {
     #[doc(hidden)]
     fn failure(&self, _host: &str) -> Option<String> {
         None
+    }
+
+    /// Returns the SRV records of a name. The default is none.
+    #[doc(hidden)]
+    fn srv(&self, _name: &str) -> BoxFuture<Result<Vec<SrvRecord>, BoxError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Ends when all earlier results are outdated. The default never ends.
+    #[doc(hidden)]
+    fn changed(&self) -> BoxFuture<()> {
+        Box::pin(std::future::pending())
     }
 }
 

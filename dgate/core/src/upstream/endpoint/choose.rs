@@ -2,10 +2,13 @@
 //!
 //! An endpoint qualifies if this request has not tried it, it accepts connections, it is healthy, and its circuit is
 //! not open. If none qualifies, the next best one is tried anyway. Only an open circuit is never ignored.
+//!
+//! A sticky cookie comes before the policy. The priorities of SRV records and slow start narrow down its choice.
 
 use super::Endpoint;
 use super::set::Set;
 use super::state::Admission;
+use crate::body::Response;
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
 use crate::layer::breaker::circuit_open;
@@ -15,6 +18,9 @@ use std::sync::Arc;
 
 /// The ids of the endpoints that a request has tried.
 pub(super) type Tried = SmallVec<[usize; 4]>;
+
+/// How often slow start rejects a choice at most. Each has a chance of at least a tenth.
+const DRAWS: usize = 64;
 
 type Choice = (Arc<Endpoint>, Option<Box<Admission>>);
 
@@ -63,17 +69,46 @@ impl Set {
         let choice = match &*self.list {
             [] => return Err(ErrorKind::NoEndpoint.into()),
             [only] if only.state.is_none() => (only.clone(), None),
-            _ => match self
-                .of_client(ctx)
-                .filter(|_| tried.is_empty())
-                .map(|own| admit(own, ctx))
-            {
+            _ => match self.own(ctx, tried).map(|own| admit(own, ctx)) {
                 Some(Ok(choice)) => choice,
                 _ => self.balance(ctx, parts, tried)?,
             },
         };
         tried.push(choice.0.id());
         Ok(choice)
+    }
+
+    /// The endpoint to which the client is bound, for its first attempt.
+    fn own(&self, ctx: &Exchange, tried: &Tried) -> Option<&Arc<Endpoint>> {
+        if !tried.is_empty() {
+            return None;
+        }
+        self.of_client(ctx).or_else(|| {
+            let own = self.of_cookie(ctx)?;
+            if !ctx.is_shadow() {
+                own.reach.tried();
+            }
+            Some(own)
+        })
+    }
+
+    /// The endpoint in the client's cookie, while it is healthy. Its weight and its priority concern new clients only.
+    fn of_cookie(&self, ctx: &Exchange) -> Option<&Arc<Endpoint>> {
+        let at = self.sticky.as_ref()?.endpoint(ctx)?;
+        let is_fit = self.is_fit(at) || !self.serving().any(|at| self.is_fit(at));
+        (is_fit && !self.list[at].reach.is_aside() && self.admits(at, ctx)).then(|| &self.list[at])
+    }
+
+    /// Binds the client to the endpoint that has responded. A client keeps a healthy endpoint, even if a retry went
+    /// elsewhere, and an error binds nobody.
+    pub(super) fn bind(&self, ctx: &Exchange, endpoint: &Endpoint, response: &mut Response) {
+        if let Some(sticky) = &self.sticky
+            && !response.status().is_server_error()
+            && self.of_cookie(ctx).is_none()
+            && let Some(at) = self.list.iter().position(|e| e.id() == endpoint.id())
+        {
+            sticky.set(ctx, at, response.headers_mut());
+        }
     }
 
     /// The endpoint to which the client has its own connection. The others do not know its login.
@@ -96,7 +131,7 @@ impl Set {
     }
 
     fn balance(&self, ctx: &Exchange, parts: &Parts, tried: &Tried) -> Result<Choice, Error> {
-        let (endpoints, balancer) = (&self.list, &self.balancer);
+        let endpoints = &self.list;
         let panic = self.has_state && !self.serving().any(|at| self.is_fit(at));
         // A copy must not change which endpoints the other requests get.
         let is_copy = ctx.is_shadow();
@@ -115,12 +150,12 @@ impl Set {
                 })
             };
             let good = |at| rank(at) == Some(Rank::Good);
-            let choice = balancer
-                .pick(ctx, parts, endpoints, is_copy || !tried.is_empty(), good)
+            let choice = self
+                .pick(ctx, parts, is_copy || !tried.is_empty(), good)
                 .or_else(|| {
                     let best = self.serving().filter_map(rank).min()?;
                     let next = |at| rank(at) == Some(best);
-                    let choice = balancer.pick(ctx, parts, endpoints, true, next);
+                    let choice = self.pick(ctx, parts, true, next);
                     if best == Rank::Aside && tried.is_empty() && !is_copy {
                         // Otherwise the first endpoint that is back would get all requests for a while.
                         endpoints.iter().for_each(|e| e.reach.forgive());
@@ -140,6 +175,55 @@ impl Set {
             }
             return Ok(choice);
         }
+    }
+
+    /// Lets the policy choose among the endpoints for which `fit` returns true.
+    #[inline]
+    fn pick(
+        &self,
+        ctx: &Exchange,
+        parts: &Parts,
+        again: bool,
+        fit: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        match self.is_plain {
+            true => self.balancer.pick(ctx, parts, &self.list, again, fit),
+            false => self.pick_in_tier(ctx, parts, again, &fit),
+        }
+    }
+
+    /// Chooses in the lowest tier that has an endpoint. An endpoint in its slow start passes on a part of its turns, which
+    /// works with every policy.
+    #[inline(never)]
+    fn pick_in_tier(
+        &self,
+        ctx: &Exchange,
+        parts: &Parts,
+        again: bool,
+        fit: &dyn Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let shares: SmallVec<[Option<f32>; 16]> = match self.starts_slowly {
+            true => self.list.iter().map(|e| e.share()).collect(),
+            false => SmallVec::new(),
+        };
+        let tiers = self.serving().filter(|at| fit(*at));
+        let tier = tiers.map(|at| self.tiers[at]).min()?;
+        let fit = |at: usize| self.tiers[at] == tier && fit(at);
+        let pick = || self.balancer.pick(ctx, parts, &self.list, again, fit);
+        if !self.starts_slowly {
+            return pick();
+        }
+        // Shares are relative: if all endpoints are new, none has another to leave its requests to.
+        let rivals = self.serving().filter(|at| fit(*at));
+        let largest = rivals.filter_map(|at| shares[at]).fold(0.0, f32::max);
+        for _ in 0..DRAWS {
+            let at = pick()?;
+            // An endpoint that is down has no share. It gets the few requests that try it.
+            if shares[at].is_none_or(|share| fastrand::f32() * largest <= share) {
+                return Some(at);
+            }
+        }
+        pick()
     }
 
     /// The endpoints whose weights give them requests.

@@ -1,12 +1,14 @@
-//! The current endpoints of a service. Its host names are resolved in the background, and every A and AAAA record is an endpoint.
+//! The current endpoints of a service. Its host names are resolved in the background, and every address is an endpoint.
 //!
 //! A task resolves the names again when their records expire (within bounds), or when an endpoint accepts no
 //! connections. If the addresses change, it replaces the endpoints; unchanged ones keep their connections and state. If
 //! a refresh fails, the last addresses stay. Before the first result, each new connection resolves the name itself.
+//! That is not enough for SRV names and sticky cookies, whose requests wait for the task.
 
 use super::Endpoint;
 use super::dns::{AGAIN_IN, TTL};
-use super::set::{Addresses, EndpointsConfig, Set};
+use super::found::{Found, Outcome};
+use super::set::{EndpointsConfig, Set};
 use crate::body::BoxError;
 use crate::error::{Error, ErrorKind};
 use crate::metrics::{EndpointMetrics, NameMetrics};
@@ -16,14 +18,15 @@ use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// Maximum number of addresses per name.
-const MOST: usize = 256;
+/// How long requests wait for the first lookup if they could do without it.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 /// The number of targets from hooks whose connections are kept.
 const MAX_NAMED: usize = 256;
 
@@ -37,6 +40,9 @@ pub(crate) struct Endpoints {
     /// The task that resolves the names.
     task: OnceLock<AbortHandle>,
     resolve_again: Arc<Notify>,
+    /// Whether requests wait for the first lookup.
+    is_pending: AtomicBool,
+    looked_up: Notify,
 }
 
 impl Drop for Endpoints {
@@ -55,29 +61,72 @@ impl Endpoints {
         older: Option<&Self>,
     ) -> Result<Arc<Self>, BoxError> {
         let known = older.map(|older| older.set.load_full());
-        let addresses = known.as_ref().map(|set| set.addresses.clone());
+        let mut found = (known.as_ref()).map_or_else(Found::default, |set| set.found.clone());
+        found.keep_only(&config.urls);
         let alike = older.filter(|older| older.client().limits == config.client.limits);
+        let set = config.set(found, known.as_deref())?;
+        // After a restart, a cookie can only be understood with the addresses.
+        let needs_addresses = set.sticky.is_some() && older.is_none_or(Self::is_pending);
+        let is_pending = config.with_names().any(|url| {
+            set.list.is_empty() && set.found.is_undecided(url)
+                || needs_addresses && !set.found.has(url)
+        });
         let this = Arc::new(Self {
-            set: ArcSwap::from_pointee(
-                config.set(addresses.unwrap_or_default(), known.as_deref())?,
-            ),
+            set: ArcSwap::from_pointee(set),
             config: Arc::new(config),
             named: alike.map(|older| older.named.clone()).unwrap_or_default(),
             dynamic: older.map(|older| older.dynamic.clone()).unwrap_or_default(),
             task: OnceLock::new(),
             resolve_again: Arc::default(),
+            is_pending: AtomicBool::new(is_pending),
+            looked_up: Notify::new(),
         });
-        if this.config.hosts().next().is_some()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let task = follow(
-                Arc::downgrade(&this),
-                this.config.clone(),
-                this.resolve_again.clone(),
-            );
-            this.task.get_or_init(|| runtime.spawn(task).abort_handle());
+        this.start();
+        // Without a runtime, the first request has to start the task.
+        if this.task.get().is_none() && this.config.with_names().any(Target::is_srv) {
+            this.is_pending.store(true, Ordering::Release);
         }
         Ok(this)
+    }
+
+    /// Starts the task, unless it runs already, has nothing to do, or there is no runtime.
+    fn start(self: &Arc<Self>) {
+        if self.config.with_names().next().is_some()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            self.task.get_or_init(|| {
+                let (config, again) = (self.config.clone(), self.resolve_again.clone());
+                let task = follow(Arc::downgrade(self), config, again);
+                runtime.spawn(task).abort_handle()
+            });
+        }
+    }
+
+    /// Whether a request has to wait for the [first lookup](Self::first_lookup).
+    #[inline]
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Acquire)
+    }
+
+    /// Waits until the names have been looked up once, with or without success.
+    pub(super) async fn first_lookup(self: &Arc<Self>) {
+        self.start();
+        let done = self.looked_up.notified();
+        let limit = match self.current().list.is_empty() {
+            // One lookup for the records, and one for their hosts.
+            true => 2 * LOOKUP_TIMEOUT,
+            false => SHORT_WAIT,
+        };
+        if self.is_pending() && tokio::time::timeout(limit, done).await.is_err() {
+            self.end_waiting();
+        }
+    }
+
+    fn end_waiting(&self) {
+        if self.is_pending() {
+            self.is_pending.store(false, Ordering::Release);
+            self.looked_up.notify_waiters();
+        }
     }
 
     pub(super) fn current(&self) -> Guard<Arc<Set>> {
@@ -138,8 +187,8 @@ impl Endpoints {
         }
     }
 
-    fn replace(&self, addresses: Addresses) {
-        match self.config.set(addresses, Some(&self.set.load_full())) {
+    fn replace(&self, found: Found) {
+        match self.config.set(found, Some(&self.set.load_full())) {
             Ok(next) => {
                 let (namespace, upstream) = self.config.name_of();
                 tracing::info!(
@@ -156,74 +205,69 @@ impl Endpoints {
 }
 
 async fn follow(weak: Weak<Endpoints>, config: Arc<EndpointsConfig>, again: Arc<Notify>) {
-    let of_host = |host| (host, NameMetrics::of(config.names(host)));
-    let states: BTreeMap<_, _> = config.hosts().map(of_host).collect();
-    loop {
-        let begun = Instant::now();
-        let asked = config.hosts().map(|host| {
-            let answer = tokio::time::timeout(LOOKUP_TIMEOUT, config.client.resolver.resolve(host));
-            async move { (host, answer.await) }
-        });
-        let answers = futures_util::future::join_all(asked).await;
+    let mut states = BTreeMap::new();
+    let mut urls = BTreeMap::new();
+    for url in config.with_names() {
+        let host = url.host();
+        states.insert(host, NameMetrics::of(config.names(host)));
+        urls.insert((host, url.is_srv()), url);
+    }
+    let resolver = &*config.client.resolver;
+    while let Some(mut found) = weak.upgrade().map(|all| all.current().found.clone()) {
+        let (begun, mut changed) = (Instant::now(), resolver.changed());
+        let asked: Vec<_> = urls
+            .values()
+            .map(|url| found.look_up(url, resolver))
+            .collect();
+        let outcomes: Vec<Outcome> = tokio::select! {
+            outcomes = futures_util::future::join_all(asked) => outcomes,
+            () = &mut changed => continue,
+        };
         let Some(endpoints) = weak.upgrade() else {
             return;
         };
-        let mut found = endpoints.current().addresses.clone();
-        let mut next = TTL.1;
-        for (host, answer) in answers {
-            let reason = match answer {
-                Ok(Ok(answer)) if !answer.addresses.is_empty() => {
-                    next = next.min(answer.ttl);
-                    found.insert(host.into(), ordered(answer.addresses));
-                    if let Some(reason) = config.client.resolver.failure(host) {
-                        reason
-                    } else {
-                        if states[host].set_unresolved(false) {
-                            let (namespace, upstream) = config.name_of();
-                            tracing::info!(
-                                namespace,
-                                upstream,
-                                host,
-                                "host name can be resolved again"
-                            );
-                        }
-                        continue;
-                    }
-                }
-                Ok(Ok(_)) => "the name has no address".to_owned(),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no response within {LOOKUP_TIMEOUT:?}"),
-            };
-            next = next.min(AGAIN_IN);
-            let kept = found.contains_key(host);
-            if states[host].set_unresolved(true) {
-                let (namespace, upstream) = config.name_of();
-                tracing::warn!(
-                    namespace,
-                    upstream,
-                    host,
-                    reason,
-                    kept,
-                    "host name cannot be resolved"
-                );
+        let (mut next, mut failures) = (TTL.1, BTreeMap::new());
+        for (url, mut outcome) in urls.values().zip(outcomes) {
+            found.update(url, &mut outcome);
+            next = next.min(outcome.ttl);
+            if let Some(reason) = outcome.failure {
+                next = next.min(AGAIN_IN);
+                let kept = (found.instances(url)).map_or(found.has(url), |all| !all.is_empty());
+                failures.insert(url.host(), (reason, kept));
             }
         }
-        if found != endpoints.current().addresses {
+        for (host, state) in &states {
+            let failure = failures.remove(host);
+            if state.set_unresolved(failure.is_some()) {
+                log(&config, host, failure);
+            }
+        }
+        if found != endpoints.current().found {
             endpoints.replace(found);
         }
+        endpoints.end_waiting();
         let next = Instant::now() + next.clamp(TTL.0, TTL.1);
         drop(endpoints);
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}
             () = again.notified() => tokio::time::sleep_until(begun + TTL.0).await,
+            () = changed => {}
         }
     }
 }
 
-/// Sorts addresses, because their order does not matter.
-fn ordered(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-    addresses.sort_unstable();
-    addresses.dedup();
-    addresses.truncate(MOST);
-    addresses
+/// Logs that lookups begin or cease to fail. A failure has its reason, and whether earlier addresses stay in use.
+fn log(config: &EndpointsConfig, host: &str, failure: Option<(String, bool)>) {
+    let (namespace, upstream) = config.name_of();
+    match failure {
+        None => tracing::info!(namespace, upstream, host, "host name can be resolved again"),
+        Some((reason, kept)) => tracing::warn!(
+            namespace,
+            upstream,
+            host,
+            reason,
+            kept,
+            "host name cannot be resolved"
+        ),
+    }
 }

@@ -13,6 +13,7 @@ use crate::layer::retry::{AnotherEndpoint, RetryPolicy, retry_after};
 use crate::layer::trace::policy;
 use crate::pipeline::step::{Call, Step};
 use crate::upstream::client::{self, TunnelGuard};
+use crate::upstream::config::ProxyProtocol;
 use http::StatusCode;
 use http::header::UPGRADE;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) struct BalanceLayer {
     retry: Option<Arc<RetryPolicy>>,
     /// In microseconds, which keeps the future of a request small.
     long_wait: u32,
+    has_cookie: bool,
 }
 
 /// What one attempt leaves to the next.
@@ -73,6 +75,9 @@ pub(crate) struct Balance<S> {
 
 impl<S: Step<Attempt>> Step<Progress> for Balance<S> {
     async fn run(&self, call: &mut Call, progress: &mut Progress) -> Result<Response, BoxError> {
+        if self.layer.endpoints.is_pending() && !call.ctx.has_target() {
+            Box::pin(self.layer.endpoints.first_lookup()).await;
+        }
         let attempt = self
             .layer
             .begin(call, &mut progress.tried, &mut progress.attempt)?;
@@ -96,8 +101,11 @@ impl BalanceLayer {
         retry: Option<Arc<RetryPolicy>>,
         request_timeout: Option<Duration>,
     ) -> Self {
-        let long_wait = reach::long_wait(request_timeout, endpoints.current().balancer.is_sticky());
+        let has_cookie = endpoints.current().sticky.is_some();
+        let is_sticky = has_cookie || endpoints.current().balancer.is_sticky();
+        let long_wait = reach::long_wait(request_timeout, is_sticky);
         Self {
+            has_cookie,
             endpoints,
             retry,
             long_wait: long_wait.as_micros().try_into().unwrap_or(u32::MAX),
@@ -107,16 +115,25 @@ impl BalanceLayer {
     /// Replaces the last attempt with a new one.
     fn begin<'a>(
         &self,
-        call: &Call,
+        call: &mut Call,
         tried: &mut Tried,
         last: &'a mut Option<Attempt>,
     ) -> Result<&'a mut Attempt, Error> {
-        let (ctx, set) = (&call.ctx, self.endpoints.current());
+        let set = self.endpoints.current();
+        if let Some(sticky) = &set.sticky {
+            sticky.take(&call.ctx, &mut call.head.headers);
+        }
+        let call = &*call;
+        let ctx = &call.ctx;
         let named = ctx.take_target();
         let is_balanced = named.is_none();
         let (endpoint, admission) = match named {
             Some(target) => admit(&self.endpoints.named(&set, target)?, ctx)?,
             None => set.choose(ctx, &call.head, tried)?,
+        };
+        let endpoint = match self.endpoints.client().proxy_protocol {
+            ProxyProtocol::None => endpoint,
+            _ => endpoint.for_client(ctx.client()),
         };
         let has_alternatives = set.list.len() > 1;
         let request = last.as_mut().and_then(|last| last.request.take());
@@ -190,6 +207,9 @@ impl BalanceLayer {
         let admission = attempt.admission.take();
         let load = admission
             .and_then(|admission| admission.end(Ok(status), &self.endpoints.current().list));
+        if self.has_cookie && attempt.is_balanced {
+            self.endpoints.current().bind(ctx, endpoint, response);
+        }
         let Some(connection) = attempt.switched.take() else {
             load.into_iter().for_each(|load| hold(response, load));
             return Ok(());

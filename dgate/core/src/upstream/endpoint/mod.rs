@@ -5,15 +5,21 @@ mod balance;
 mod choose;
 mod current;
 mod dns;
+mod found;
 mod health;
 mod layer;
 mod reach;
 mod set;
+mod shares;
 mod span;
 mod state;
+mod sticky;
+mod warmup;
 
 pub use balance::{Balancing, HashKey, LoadBalancerConfig};
+pub use dns::Resolvers;
 pub use health::{ActiveConfig, HealthConfig, PassiveConfig};
+pub use sticky::HoldCookies;
 
 pub(super) use attempt::Attempt;
 #[cfg(dgate_fuzz)]
@@ -60,6 +66,22 @@ impl Endpoint {
             metrics,
             state: None,
             reach,
+        })
+    }
+
+    /// The part of its weight that slow start gives it now. `None` while it is down.
+    fn share(&self) -> Option<f32> {
+        let state = self.state.as_ref()?;
+        let is_down = self.reach.is_down() || !state.fit() || !state.admits(true);
+        state.warmup.as_ref()?.observe(is_down)
+    }
+
+    /// This endpoint with only the connections of one client, for the PROXY protocol.
+    #[cold]
+    fn for_client(&self, client: &crate::exchange::Client) -> Arc<Self> {
+        Arc::new(Self {
+            peer: self.peer.for_client(client),
+            ..self.clone()
         })
     }
 

@@ -128,6 +128,11 @@ impl Reach {
         }
     }
 
+    /// Whether it has refused connections or been silent, and has not come back yet.
+    pub(super) fn is_down(&self) -> bool {
+        self.refuses.load(Relaxed) || self.is_silent()
+    }
+
     fn is_silent(&self) -> bool {
         self.unanswered.load(Relaxed) >= SILENT
     }

@@ -3,19 +3,17 @@
 
 use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
+use super::found::Found;
 use super::health::{HealthConfig, Probe};
+use super::shares;
 use super::state::{EndpointState, StateConfig};
+use super::sticky::Sticky;
 use crate::body::BoxError;
 use crate::layer::breaker::BreakerConfig;
 use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::Client;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
-
-/// The addresses of hosts.
-pub(super) type Addresses = BTreeMap<Box<str>, Vec<IpAddr>>;
 
 /// The endpoints of a service at one time.
 pub(super) struct Set {
@@ -24,13 +22,22 @@ pub(super) struct Set {
     /// Whether attempts are recorded, for load balancing, health or circuit breakers.
     pub(super) has_state: bool,
     /// What the host names were resolved to.
-    pub(super) addresses: Addresses,
+    pub(super) found: Found,
+    /// The tier of each endpoint. A higher one serves only if the lower ones cannot.
+    pub(super) tiers: Box<[usize]>,
+    /// Whether the policy decides alone, because there is only one tier and no slow start.
+    pub(super) is_plain: bool,
+    pub(super) starts_slowly: bool,
+    pub(super) sticky: Option<Sticky>,
+    /// The URLs of the first version that have not been resolved yet. Their first addresses are not new endpoints.
+    unresolved: Vec<Target>,
 }
 
 /// The settings of a service for its endpoints.
 pub(crate) struct EndpointsConfig {
     pub(crate) urls: Vec<(Target, u32)>,
     pub(crate) balancing: LoadBalancerConfig,
+    pub(crate) sticky_key: Option<Vec<u8>>,
     /// Only with scope `endpoint`.
     pub(crate) breaker: Option<BreakerConfig>,
     pub(crate) health: Option<HealthConfig>,
@@ -50,28 +57,37 @@ impl EndpointsConfig {
         self.name.as_ref().map(|(a, b)| (&**a, &**b)).unzip()
     }
 
-    /// The hosts that have to be resolved.
-    pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
-        let named = self.urls.iter().filter(|(target, _)| !target.is_address());
-        named.map(|(target, _)| target.host())
+    /// The URLs whose hosts have to be resolved.
+    pub(super) fn with_names(&self) -> impl Iterator<Item = &Target> {
+        let urls = self.urls.iter().map(|(url, _)| url);
+        urls.filter(|url| !url.is_address())
     }
 
     /// Creates the endpoints, and reuses unchanged parts of `older`.
     ///
     /// # Errors
     /// A host that is not valid in a header.
-    pub(super) fn set(&self, addresses: Addresses, older: Option<&Set>) -> Result<Set, BoxError> {
-        let (targets, weights): (Vec<_>, Vec<_>) = self.addressed(&addresses).into_iter().unzip();
-        let labels: Vec<String> = targets.iter().map(Target::label).collect();
+    pub(super) fn set(&self, found: Found, older: Option<&Set>) -> Result<Set, BoxError> {
+        let shares = shares::of(&self.urls, &found);
+        let labels: Vec<String> = shares.iter().map(|share| share.target.label()).collect();
+        let weights: Vec<u32> = shares.iter().map(|share| share.weight).collect();
+        let tiers: Box<[usize]> = shares.iter().map(|share| share.tier).collect();
         let config = StateConfig {
             breaker: self.breaker.clone(),
             health: self.health.clone(),
             load: self.balancing.counts_load(),
+            slow_start: self.balancing.slow_start_time(),
         };
-        let (mut list, limits) = (Vec::with_capacity(targets.len()), self.client.limits);
-        for (target, label) in targets.into_iter().zip(&labels) {
-            let known = older.and_then(|o| o.list.iter().find(|e| e.peer.target == target));
-            let mut endpoint = match known {
+        let (mut list, limits) = (Vec::with_capacity(shares.len()), self.client.limits);
+        for (share, label) in shares.into_iter().zip(&labels) {
+            let target = share.target;
+            let place = older.and_then(|o| o.list.iter().position(|e| e.peer.target == target));
+            let is_new = older.is_some_and(|older| match place {
+                // It returns from maintenance.
+                Some(at) => share.weight > 0 && !older.balancer.serves(at),
+                None => !older.unresolved.contains(share.url),
+            });
+            let mut endpoint = match older.zip(place).map(|(older, at)| &older.list[at]) {
                 Some(known) => Endpoint {
                     peer: known.peer.with(target.clone(), limits),
                     ..Endpoint::clone(known)
@@ -85,42 +101,26 @@ impl EndpointsConfig {
                 target,
                 client: self.client.clone(),
             };
-            endpoint.state =
-                EndpointState::new(&config, endpoint.state.as_deref(), self.names(label), probe);
+            let (state, names) = (endpoint.state.as_deref(), self.names(label));
+            endpoint.state = EndpointState::new(&config, state, is_new, share.record, names, probe);
             list.push(Arc::new(endpoint));
         }
+        let is_first = |url: &Target| older.is_none_or(|older| older.unresolved.contains(url));
+        let unresolved = self
+            .with_names()
+            .filter(|url| is_first(url) && !found.has(url));
+        let unresolved = unresolved.cloned().collect();
+        let cookie = self.balancing.sticky.as_deref();
         Ok(Set {
             has_state: list.iter().any(|e| e.state.is_some()),
             balancer: Balancer::new(&self.balancing, &weights, &labels),
+            is_plain: config.slow_start.is_none() && tiers.iter().all(|tier| *tier == 0),
+            starts_slowly: config.slow_start.is_some(),
+            sticky: cookie.map(|name| Sticky::new(name, self.sticky_key.as_deref(), &labels)),
             list,
-            addresses,
+            found,
+            tiers,
+            unresolved,
         })
-    }
-
-    /// One target per known address, or the URL if none is known. The addresses of a URL share its weight.
-    fn addressed(&self, found: &Addresses) -> Vec<(Target, u32)> {
-        /// All weights are multiplied by this number, so that they can be divided among addresses.
-        const PARTS: u32 = 720;
-        let shares = self.urls.iter().any(|(t, _)| found.contains_key(t.host()));
-        if !shares {
-            return self.urls.clone();
-        }
-        let mut all = Vec::with_capacity(self.urls.len());
-        for (target, weight) in &self.urls {
-            let weight = weight.saturating_mul(PARTS);
-            match found.get(target.host()).filter(|ips| !ips.is_empty()) {
-                None => all.push((target.clone(), weight)),
-                Some(ips) => {
-                    let share = weight / ips.len() as u32;
-                    for (at, ip) in ips.iter().enumerate() {
-                        let other = |o: &&IpAddr| o.is_ipv4() != ip.is_ipv4();
-                        let others: Vec<_> = ips.iter().filter(other).copied().collect();
-                        let or = others.get(at % others.len().max(1)).copied();
-                        all.push((target.pinned(*ip, or), share.max(u32::from(weight > 0))));
-                    }
-                }
-            }
-        }
-        all
     }
 }

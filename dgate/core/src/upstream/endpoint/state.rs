@@ -1,4 +1,4 @@
-//! The optional state of an endpoint besides its connections: circuit breaker, health and load.
+//! The optional state of an endpoint besides its connections: circuit breaker, health, load and slow start.
 //!
 //! An attempt at such an endpoint has an [`Admission`]. It begins with a permit of the breaker and ends with a result, or
 //! without one if the client disconnected.
@@ -6,10 +6,11 @@
 use super::Endpoint;
 use super::balance::{Load, Loaded};
 use super::health::{Health, HealthConfig, Probe};
+use super::warmup::Warmup;
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::layer::breaker::{Breaker, BreakerConfig, BreakerState, Permit};
-use crate::metrics::{self, Names, Seen, Watched};
+use crate::metrics::{self, Names, Seen, SrvSeen, Watched};
 use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub(super) struct StateConfig {
     pub(super) breaker: Option<BreakerConfig>,
     pub(super) health: Option<HealthConfig>,
     pub(super) load: bool,
+    pub(super) slow_start: Option<Duration>,
 }
 
 /// The state of one endpoint.
@@ -30,13 +32,19 @@ pub(super) struct EndpointState {
     pub(super) breaker: Option<Arc<Breaker>>,
     pub(super) health: Option<Arc<Health>>,
     pub(super) load: Option<Arc<Load>>,
+    pub(super) warmup: Option<Arc<Warmup>>,
+    /// For statistics.
+    record: Option<SrvSeen>,
 }
 
 impl EndpointState {
-    /// Creates the state, and takes over unchanged parts of an older one. `None` if no setting needs it.
+    /// Creates the state, and takes over unchanged parts of an older one. `None` if no setting needs it. An endpoint that
+    /// `is_new` starts slowly.
     pub(super) fn new(
         config: &StateConfig,
         older: Option<&Self>,
+        is_new: bool,
+        record: Option<SrvSeen>,
         names: Option<Names>,
         probe: impl FnOnce() -> Probe,
     ) -> Option<Arc<Self>> {
@@ -52,13 +60,18 @@ impl EndpointState {
             .load
             .then(|| older.and_then(|o| o.load.clone()))
             .map(|same| same.unwrap_or_else(Load::new));
-        if breaker.is_none() && health.is_none() && load.is_none() {
+        let older_warmup = older.and_then(|o| o.warmup.as_ref());
+        let warmup = (config.slow_start).map(|time| Warmup::new(time, older_warmup, is_new));
+        let is_watched = breaker.is_some() || health.is_some() || load.is_some();
+        if !is_watched && warmup.is_none() && record.is_none() {
             return None;
         }
         let state = Arc::new(Self {
             breaker,
             health,
             load,
+            warmup,
+            record,
         });
         if let Some(names) = names {
             let watched: Arc<dyn Watched> = state.clone();
@@ -95,6 +108,8 @@ impl Watched for EndpointState {
             health: self.health.as_ref().map(|h| h.word()),
             breaker: self.breaker.as_ref().map(|b| b.word()),
             inflight: self.load.as_ref().map(|l| l.under_way() as u64),
+            slow_start: self.warmup.as_ref().and_then(|w| w.percent()),
+            srv: self.record.clone(),
             ..Seen::default()
         }
     }

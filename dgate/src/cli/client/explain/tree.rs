@@ -182,6 +182,8 @@ fn hooks(hooks: &ExplainedHooks) -> Node {
 
 fn service(service: &ExplainedService) -> Node {
     let mut facts = vec![service.load_balancer.clone()];
+    facts.extend((service.sticky.iter()).map(|name| format!("sticky cookie {name}")));
+    facts.extend((service.slow_start.iter()).map(|time| format!("slow start {time}")));
     facts.extend(
         service
             .breaker
@@ -208,7 +210,9 @@ fn service(service: &ExplainedService) -> Node {
 
 fn endpoint(endpoint: &ExplainedEndpoint) -> Node {
     let mut facts = vec![endpoint.url.clone()];
+    facts.extend(endpoint.priority.map(|number| format!("priority {number}")));
     facts.extend((endpoint.weight != 1).then(|| format!("weight {}", endpoint.weight)));
+    facts.extend((endpoint.slow_start_percent).map(|share| format!("slow start at {share}%")));
     facts.extend(endpoint.health.clone());
     facts.extend(
         endpoint

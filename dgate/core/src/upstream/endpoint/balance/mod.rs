@@ -14,6 +14,7 @@ pub(super) use load::{Load, Loaded};
 
 use super::Endpoint;
 use crate::exchange::Exchange;
+use crate::units::{Duration, Limit};
 use hash::Ring;
 use http::request::Parts;
 use load::better_of_two;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 
 /// Load balancing over the endpoints.
 #[non_exhaustive]
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoadBalancerConfig {
     /// Load balancing policy. Default `round_robin`.
@@ -34,12 +35,57 @@ pub struct LoadBalancerConfig {
     /// Requests without it can go to any endpoint. Default `client_ip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<HashKey>,
+    /// Name of a cookie that leads a client back to the same endpoint while that is healthy. Not with the policy `hash`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sticky: Option<String>,
+    /// Time in which the share of a new or recovered endpoint grows from a tenth to its full weight. It has no effect
+    /// with the policy `hash`. Default none.
+    #[serde(skip_serializing_if = "is_off")]
+    pub slow_start: Limit<Duration>,
+}
+
+fn is_off(time: &Limit<Duration>) -> bool {
+    time.as_option().is_none()
+}
+
+impl Default for LoadBalancerConfig {
+    fn default() -> Self {
+        Self::new(Balancing::default())
+    }
 }
 
 impl LoadBalancerConfig {
     /// A policy with its default settings.
     pub fn new(policy: Balancing) -> Self {
-        Self { policy, on: None }
+        Self {
+            policy,
+            on: None,
+            sticky: None,
+            slow_start: Limit::None,
+        }
+    }
+    /// Checks the field `sticky`.
+    ///
+    /// # Errors
+    /// The message for the field.
+    #[doc(hidden)]
+    pub fn check_sticky(&self) -> Result<(), &'static str> {
+        let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
+        match &self.sticky {
+            Some(_) if self.policy == Balancing::Hash => Err(
+                "`sticky` is not valid with `policy: hash`, which already keeps a client on one endpoint: remove one of them",
+            ),
+            Some(name) if !(1..=128).contains(&name.len()) || !name.bytes().all(is_token) => Err(
+                "`sticky` is the name of a cookie, such as `endpoint`: write up to 128 letters, digits, `-`, `_` and `.`",
+            ),
+            _ => Ok(()),
+        }
+    }
+    /// The time of a slow start, if there is one.
+    #[doc(hidden)]
+    pub fn slow_start_time(&self) -> Option<std::time::Duration> {
+        let time = self.slow_start.get().map(Duration::get);
+        time.filter(|time| !time.is_zero() && self.policy != Balancing::Hash)
     }
     /// Whether endpoints have to record their load.
     pub(super) fn counts_load(&self) -> bool {
@@ -48,8 +94,8 @@ impl LoadBalancerConfig {
     /// The policy `hash` with this key.
     pub fn hash(on: HashKey) -> Self {
         Self {
-            policy: Balancing::Hash,
             on: Some(on),
+            ..Self::new(Balancing::Hash)
         }
     }
 }

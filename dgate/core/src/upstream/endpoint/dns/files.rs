@@ -3,10 +3,12 @@
 
 use super::servers::Server;
 use hickory_resolver::Hosts;
+use hickory_resolver::config::{NameServerConfig, ResolverOpts};
 use hickory_resolver::proto::rr::Name;
 use hickory_resolver::system_conf::read_system_conf;
 use parking_lot::Mutex;
 use std::fs::Metadata;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
@@ -24,6 +26,8 @@ pub(super) struct Files(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
+    /// If there are any, they replace `/etc/resolv.conf`.
+    servers: Vec<SocketAddr>,
     looked: Option<Instant>,
     stamp: Stamp,
     read: Option<(Stamp, Arc<Machine>)>,
@@ -44,6 +48,13 @@ pub(super) struct Dns {
 }
 
 impl Files {
+    pub(super) fn with_servers(servers: &[SocketAddr]) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            servers: servers.to_vec(),
+            ..State::default()
+        })))
+    }
+
     /// The current version of the files. Checked at most once a second, with two system calls.
     pub(super) fn stamp(&self) -> Stamp {
         let mut state = self.0.lock();
@@ -62,8 +73,9 @@ impl Files {
         {
             return machine.clone();
         }
+        let servers = self.0.lock().servers.clone();
         // Hosts files that block advertisements have a hundred thousand lines.
-        let read = tokio::task::spawn_blocking(Machine::read).await;
+        let read = tokio::task::spawn_blocking(move || Machine::read(&servers)).await;
         let machine = Arc::new(read.unwrap_or_else(|error| Machine {
             hosts: Hosts::default(),
             dns: Err(error.to_string()),
@@ -75,9 +87,17 @@ impl Files {
 }
 
 impl Machine {
-    fn read() -> Self {
+    fn read(servers: &[SocketAddr]) -> Self {
+        let hosts = hosts(&text_of(PATHS[0]).unwrap_or_default());
+        if !servers.is_empty() {
+            return Self {
+                hosts,
+                dns: Dns::of(servers),
+                asks_others: false,
+            };
+        }
         Self {
-            hosts: hosts(&text_of(PATHS[0]).unwrap_or_default()),
+            hosts,
             dns: Dns::read(),
             asks_others: match text_of("/etc/nsswitch.conf") {
                 Ok(text) => names_others(&text),
@@ -111,6 +131,23 @@ fn names_others(text: &str) -> bool {
 }
 
 impl Dns {
+    /// There are no search domains: those of the system belong to its servers, and others refuse them.
+    fn of(addresses: &[SocketAddr]) -> Result<Self, String> {
+        let server = |address: &SocketAddr| {
+            let mut config = NameServerConfig::udp_and_tcp(address.ip());
+            for connection in &mut config.connections {
+                connection.port = address.port();
+            }
+            Server::new(config, &ResolverOpts::default())
+        };
+        let servers: Result<_, _> = addresses.iter().map(server).collect();
+        Ok(Self {
+            servers: servers.map_err(|e| e.to_string())?,
+            search: Vec::new(),
+            ndots: 0,
+        })
+    }
+
     fn read() -> Result<Self, String> {
         let (config, system) = read_system_conf().map_err(|e| e.to_string())?;
         let mut search = config.search.clone();

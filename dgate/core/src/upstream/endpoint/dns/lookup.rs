@@ -3,11 +3,15 @@
 
 use super::files::{Dns, Machine};
 use super::{AGAIN_IN, Family, Records, servers};
+use crate::body::BoxError;
+use crate::upstream::srv::SrvRecord;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::ProtoError;
 use hickory_resolver::proto::op::{Query, ResponseCode};
-use hickory_resolver::proto::rr::{Name, RecordType};
+use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,6 +53,50 @@ pub(super) async fn look_up(machine: &Machine, host: &str, name: &super::Name) {
         false => None,
     };
     name.settles(others.unwrap_or(last));
+}
+
+/// Looks up the SRV records of a name, with the search domains. A name in the hosts file has none.
+pub(super) async fn srv(machine: &Machine, host: &str) -> Result<Vec<SrvRecord>, BoxError> {
+    let name = parse(host)?;
+    if in_hosts(machine, &name).is_some() {
+        return Ok(Vec::new());
+    }
+    let dns = machine.dns.as_ref().map_err(String::clone)?;
+    let mut failure = None;
+    for candidate in candidates(dns, &name) {
+        match servers::ask(&dns.servers, &candidate, RecordType::SRV).await {
+            Ok(answer) => return Ok(srv_records(&answer)),
+            Err(NetError::Dns(DnsError::NoRecordsFound(_))) => {}
+            Err(error) => failure = Some(error.to_string()),
+        }
+    }
+    failure.map_or(Ok(Vec::new()), |reason| Err(reason.into()))
+}
+
+/// The SRV records of a response, with the addresses among its additional records.
+fn srv_records(answer: &Lookup) -> Vec<SrvRecord> {
+    let mut extras: HashMap<&Name, Vec<&Record>> = HashMap::new();
+    for extra in answer.additionals() {
+        if extra.data.ip_addr().is_some() {
+            extras.entry(&extra.name).or_default().push(extra);
+        }
+    }
+    let read = |record: &Record| {
+        let RData::SRV(srv) = &record.data else {
+            return None;
+        };
+        let extras = extras.get(&srv.target).map_or(&[][..], Vec::as_slice);
+        let seconds = extras.iter().map(|r| r.ttl).fold(record.ttl, u32::min);
+        Some(SrvRecord {
+            priority: srv.priority,
+            weight: srv.weight,
+            port: srv.port,
+            host: srv.target.to_ascii().to_ascii_lowercase(),
+            addresses: extras.iter().filter_map(|r| r.data.ip_addr()).collect(),
+            ttl: Duration::from_secs(seconds.into()),
+        })
+    };
+    answer.answers().iter().filter_map(read).collect()
 }
 
 /// Parses a host name. Names of containers may contain underscores.
@@ -99,7 +147,13 @@ fn candidates(dns: &Dns, name: &Name) -> Vec<Name> {
 
 /// Requests the addresses of both families for a full name.
 async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Records; 2] {
-    let query = async |family: Family| (family, servers::ask(&dns.servers, full, family).await);
+    let query = async |family: Family| {
+        let kind = match family {
+            Family::V4 => RecordType::A,
+            Family::V6 => RecordType::AAAA,
+        };
+        (family, servers::ask(&dns.servers, full, kind).await)
+    };
     let mut asked: FuturesUnordered<_> = [Family::V4, Family::V6].map(query).into_iter().collect();
     let late = || Records::Failed("DNS did not respond in time".to_owned());
     let mut records = [late(), late()];

@@ -6,14 +6,18 @@
 
 mod files;
 mod lookup;
+mod resolvers;
 mod servers;
+
+pub use resolvers::Resolvers;
 
 use crate::body::{BoxError, BoxFuture};
 use crate::upstream::client::{LOOKUP_TIMEOUT, Resolve, Resolved};
+use crate::upstream::srv::SrvRecord;
 use files::{Files, Stamp};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -36,7 +40,7 @@ const LOOK_IN: Duration = Duration::from_secs(5);
 const MISSING_AGAIN_IN: Duration = Duration::from_secs(5);
 /// Upper limit for the lifetime of private addresses. Two containers that restart can swap theirs, and no connection
 /// fails then.
-const PRIVATE_TTL: Duration = Duration::from_secs(5);
+pub(super) const PRIVATE_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of names in the cache, because modules may request any name.
 const MOST: usize = 1024;
 
@@ -52,6 +56,14 @@ impl System {
     pub(crate) fn shared() -> Arc<dyn Resolve> {
         static SHARED: LazyLock<Arc<System>> = LazyLock::new(Arc::default);
         SHARED.clone()
+    }
+
+    /// A resolver with its own cache, which asks these servers instead of those in `/etc/resolv.conf`.
+    fn asking(servers: &[SocketAddr]) -> Self {
+        Self {
+            names: Mutex::default(),
+            files: Files::with_servers(servers),
+        }
     }
 
     fn name(&self, host: &str) -> Arc<Name> {
@@ -114,9 +126,18 @@ impl Resolve for System {
         let state = known.state.lock();
         state.error.clone().filter(|_| state.is_stale)
     }
+
+    // There is no cache, because only the task of a service asks, when the records expire.
+    fn srv(&self, name: &str) -> BoxFuture<Result<Vec<SrvRecord>, BoxError>> {
+        let (files, name) = (self.files.clone(), name.to_owned());
+        Box::pin(async move {
+            let machine = files.load(files.stamp()).await;
+            lookup::srv(&machine, &name).await
+        })
+    }
 }
 
-fn is_private(address: &IpAddr) -> bool {
+pub(super) fn is_private(address: &IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => address.is_private() || address.is_loopback(),
         IpAddr::V6(address) => address.is_unique_local() || address.is_loopback(),

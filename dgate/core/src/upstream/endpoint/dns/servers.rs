@@ -68,15 +68,15 @@ impl<R> Server<R> {
     }
 }
 
-/// Requests the addresses of one family for a full name.
+/// Requests the records of one type for a full name.
 pub(super) async fn ask(
     servers: &[Server],
     name: &Name,
-    family: Family,
+    kind: RecordType,
 ) -> Result<Lookup, NetError> {
-    let kind = match family {
-        Family::V4 => RecordType::A,
-        Family::V6 => RecordType::AAAA,
+    let family = match kind {
+        RecordType::AAAA => Family::V6,
+        _ => Family::V4,
     };
     let query = |resolver: &TokioResolver| {
         let (resolver, name) = (resolver.clone(), name.clone());

@@ -1,0 +1,64 @@
+//! [`Resolvers`]: the DNS servers of one gateway. All its services share them, so a reload changes them without
+//! compiling a service again.
+
+use super::System;
+use crate::body::{BoxError, BoxFuture};
+use crate::upstream::client::{Resolve, Resolved};
+use crate::upstream::srv::SrvRecord;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Resolves names with the servers that were set last, or else as the system does.
+pub struct Resolvers(watch::Sender<(Vec<SocketAddr>, Arc<dyn Resolve>)>);
+
+impl Default for Resolvers {
+    fn default() -> Self {
+        Self(watch::Sender::new((Vec::new(), System::shared())))
+    }
+}
+
+impl Resolvers {
+    /// Sets the servers, in the order in which they are asked. None stands for those of the system.
+    pub fn set(&self, servers: &[SocketAddr]) {
+        if self.0.borrow().0 == servers {
+            return;
+        }
+        let resolver: Arc<dyn Resolve> = match servers.is_empty() {
+            true => System::shared(),
+            false => Arc::new(System::asking(servers)),
+        };
+        self.0.send_replace((servers.to_vec(), resolver));
+    }
+
+    fn current(&self) -> Arc<dyn Resolve> {
+        self.0.borrow().1.clone()
+    }
+}
+
+impl Resolve for Resolvers {
+    fn resolve(&self, host: &str) -> BoxFuture<Result<Resolved, BoxError>> {
+        self.current().resolve(host)
+    }
+
+    fn outdated(&self, host: &str) {
+        self.current().outdated(host);
+    }
+
+    fn failure(&self, host: &str) -> Option<String> {
+        self.current().failure(host)
+    }
+
+    fn srv(&self, name: &str) -> BoxFuture<Result<Vec<SrvRecord>, BoxError>> {
+        self.current().srv(name)
+    }
+
+    fn changed(&self) -> BoxFuture<()> {
+        let mut changes = self.0.subscribe();
+        Box::pin(async move {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
+}

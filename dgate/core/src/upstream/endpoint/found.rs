@@ -1,0 +1,210 @@
+//! What is known about the host names of a service: their addresses, or their SRV records. A lookup that fails or is
+//! empty leaves it as it is.
+
+use super::dns::{PRIVATE_TTL, TTL, is_private};
+use crate::target::Target;
+use crate::upstream::client::{LOOKUP_TIMEOUT, Resolve};
+use crate::upstream::srv::SrvRecord;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// Maximum number of addresses per name.
+pub(super) const MOST: usize = 256;
+/// How many hosts of SRV records are looked up at once. Each takes two sockets.
+const AT_ONCE: usize = 32;
+
+/// The results of the lookups so far.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Found {
+    addresses: BTreeMap<Box<str>, Vec<IpAddr>>,
+    /// The SRV names that were looked up. `None` if a name has never had records.
+    instances: BTreeMap<Box<str>, Option<Vec<Instance>>>,
+}
+
+/// An SRV record with the addresses of its host. They sort by priority.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Instance {
+    pub(super) priority: u16,
+    host: String,
+    pub(super) port: u16,
+    pub(super) weight: u16,
+    pub(super) addresses: Vec<IpAddr>,
+}
+
+/// The result of the lookup for one URL.
+pub(super) struct Outcome {
+    addresses: Option<Vec<IpAddr>>,
+    instances: Option<Vec<Instance>>,
+    pub(super) ttl: Duration,
+    /// Why the result is missing, or old in part.
+    pub(super) failure: Option<String>,
+}
+
+impl Found {
+    pub(super) fn addresses(&self, url: &Target) -> Option<&[IpAddr]> {
+        self.addresses.get(url.host()).map(Vec::as_slice)
+    }
+
+    pub(super) fn instances(&self, url: &Target) -> Option<&[Instance]> {
+        let known = self.instances.get(url.host()).filter(|_| url.is_srv());
+        known?.as_deref()
+    }
+
+    /// Whether a lookup for this URL has ever had a result.
+    pub(super) fn has(&self, url: &Target) -> bool {
+        self.addresses(url).is_some() || self.instances(url).is_some()
+    }
+
+    /// Whether the URL has an SRV name that was not looked up yet. Not even its port is known then.
+    pub(super) fn is_undecided(&self, url: &Target) -> bool {
+        url.is_srv() && !self.instances.contains_key(url.host())
+    }
+
+    /// Forgets the names that none of these URLs has.
+    pub(super) fn keep_only(&mut self, urls: &[(Target, u32)]) {
+        let is_used = |host: &str| urls.iter().any(|(url, _)| url.host() == host);
+        self.addresses.retain(|host, _| is_used(host));
+        self.instances.retain(|host, _| is_used(host));
+    }
+
+    /// Takes the result of a lookup.
+    pub(super) fn update(&mut self, url: &Target, outcome: &mut Outcome) {
+        if let Some(addresses) = outcome.addresses.take() {
+            self.addresses.insert(url.host().into(), addresses);
+        }
+        if url.is_srv() {
+            let known = self.instances.entry(url.host().into()).or_default();
+            *known = outcome.instances.take().or(known.take());
+        }
+    }
+
+    /// Looks up the name of a URL. An SRV name that has never had records is an ordinary one.
+    pub(super) async fn look_up(&self, url: &Target, resolver: &dyn Resolve) -> Outcome {
+        if !url.is_srv() {
+            return addresses(url.host(), resolver).await;
+        }
+        let last = self.instances(url);
+        let reason = match timeout(LOOKUP_TIMEOUT, resolver.srv(url.host())).await {
+            Ok(Ok(records)) if !records.is_empty() => {
+                return instances(records, last, resolver).await;
+            }
+            Ok(Ok(_)) => "the name has no SRV records".to_owned(),
+            Ok(Err(error)) => format!("SRV: {error}"),
+            Err(_) => format!("SRV: {}", silence()),
+        };
+        if last.is_some() {
+            return Outcome::failed(reason);
+        }
+        let mut outcome = addresses(url.host(), resolver).await;
+        outcome.failure = outcome.failure.map(|other| format!("{reason}; {other}"));
+        outcome
+    }
+}
+
+impl Outcome {
+    fn failed(reason: String) -> Self {
+        Self {
+            addresses: None,
+            instances: None,
+            ttl: TTL.1,
+            failure: Some(reason),
+        }
+    }
+}
+
+fn silence() -> String {
+    format!("no response within {LOOKUP_TIMEOUT:?}")
+}
+
+/// Looks up the addresses of a host.
+async fn addresses(host: &str, resolver: &dyn Resolve) -> Outcome {
+    match timeout(LOOKUP_TIMEOUT, resolver.resolve(host)).await {
+        Ok(Ok(answer)) if !answer.addresses.is_empty() => Outcome {
+            addresses: Some(ordered(answer.addresses)),
+            instances: None,
+            ttl: answer.ttl,
+            failure: resolver.failure(host),
+        },
+        Ok(Ok(_)) => Outcome::failed("the name has no address".to_owned()),
+        Ok(Err(error)) => Outcome::failed(error.to_string()),
+        Err(_) => Outcome::failed(silence()),
+    }
+}
+
+/// The addresses of the host of a record. They usually come with it.
+async fn host_of(record: &SrvRecord, resolver: &dyn Resolve, end: Instant) -> Outcome {
+    if record.addresses.is_empty() {
+        let outcome = timeout_at(end, addresses(&record.host, resolver)).await;
+        return outcome.unwrap_or_else(|_| Outcome::failed(silence()));
+    }
+    Outcome {
+        addresses: Some(ordered(record.addresses.clone())),
+        instances: None,
+        ttl: match record.addresses.iter().any(is_private) {
+            true => PRIVATE_TTL,
+            false => TTL.1,
+        },
+        failure: None,
+    }
+}
+
+/// Adds the addresses to SRV records. A host that cannot be resolved keeps its `last` ones, and does not hold up the others.
+async fn instances(
+    mut records: Vec<SrvRecord>,
+    last: Option<&[Instance]>,
+    resolver: &dyn Resolve,
+) -> Outcome {
+    records.retain(|record| record.host != "." && record.port != 0);
+    if records.is_empty() {
+        // Unlike an empty response, this is on purpose (RFC 2782).
+        let reason = "the SRV record says that the service is not available";
+        return Outcome {
+            instances: Some(Vec::new()),
+            ..Outcome::failed(reason.to_owned())
+        };
+    }
+    // Servers shuffle the records, and the limit must always leave the same ones.
+    records.sort_by(|a, b| (a.priority, &a.host, a.port).cmp(&(b.priority, &b.host, b.port)));
+    records.truncate(MOST);
+    let (mut all, mut ttl, mut failure) = (Vec::new(), TTL.1, None);
+    let end = Instant::now() + LOOKUP_TIMEOUT;
+    for some in records.chunks(AT_ONCE) {
+        let asked: Vec<_> = some.iter().map(|r| host_of(r, resolver, end)).collect();
+        for (record, outcome) in some.iter().zip(join_all(asked).await) {
+            ttl = ttl.min(record.ttl).min(outcome.ttl);
+            if let Some(reason) = outcome.failure {
+                failure = Some(format!("host {} of an SRV record: {reason}", record.host));
+            }
+            let before = last
+                .unwrap_or_default()
+                .iter()
+                .find(|i| i.host == record.host);
+            let addresses = outcome.addresses.or(before.map(|i| i.addresses.clone()));
+            all.extend(addresses.map(|addresses| Instance {
+                priority: record.priority,
+                host: record.host.clone(),
+                port: record.port,
+                weight: record.weight,
+                addresses,
+            }));
+        }
+    }
+    all.sort();
+    Outcome {
+        addresses: None,
+        instances: (!all.is_empty() || last.is_none()).then_some(all),
+        ttl,
+        failure,
+    }
+}
+
+/// Sorts addresses, because their order does not matter.
+fn ordered(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses.truncate(MOST);
+    addresses
+}

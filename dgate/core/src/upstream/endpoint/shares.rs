@@ -1,0 +1,106 @@
+//! Divides the weight of each URL among its addresses or its SRV records.
+
+use super::found::{Found, Instance, MOST};
+use crate::metrics::SrvSeen;
+use crate::target::Target;
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+/// All weights are multiplied by this number, so that they can be divided among addresses.
+const PARTS: u32 = 720;
+/// The same for SRV records, whose own weights need more precision.
+const SRV_PARTS: u32 = 720_720;
+
+/// The place of one endpoint in a service.
+pub(super) struct Share<'a> {
+    /// The URL that it comes from.
+    pub(super) url: &'a Target,
+    pub(super) target: Target,
+    pub(super) weight: u32,
+    /// 0 for the first priority of an SRV name and for other URLs, 1 for the second priority, and so on.
+    pub(super) tier: usize,
+    pub(super) record: Option<SrvSeen>,
+}
+
+/// One share per known address, or for the URL itself if none is known.
+pub(super) fn of<'a>(urls: &'a [(Target, u32)], found: &Found) -> Vec<Share<'a>> {
+    let heaviest = urls.iter().map(|(_, weight)| *weight).fold(1, u32::max);
+    let parts = if urls.iter().any(|(url, _)| found.instances(url).is_some()) {
+        SRV_PARTS.min(u32::MAX / heaviest)
+    } else if urls.iter().any(|(url, _)| found.has(url)) {
+        PARTS
+    } else {
+        1
+    };
+    let mut all = Vec::with_capacity(urls.len());
+    for (url, weight) in urls.iter().filter(|(url, _)| !found.is_undecided(url)) {
+        let weight = weight.saturating_mul(parts);
+        let share = |target: Target, weight: u32| Share {
+            url,
+            target,
+            weight,
+            tier: 0,
+            record: None,
+        };
+        match (found.instances(url), found.addresses(url)) {
+            (Some(instances), _) => all.extend(of_records(url, weight, instances)),
+            (None, Some(ips)) => {
+                let each = part(weight, 1, ips.len() as u64);
+                all.extend(pinned(url, ips).into_iter().map(|t| share(t, each)));
+            }
+            (None, None) => all.push(share(url.clone(), weight)),
+        }
+    }
+    all
+}
+
+/// The records of each priority share the whole weight. One with weight 0 gets a very small part, unless all have it
+/// (RFC 2782).
+fn of_records<'a>(url: &'a Target, weight: u32, instances: &[Instance]) -> Vec<Share<'a>> {
+    // Consul lists an instance twice if it is registered twice.
+    let mut known = HashSet::new();
+    let is_first = |i: &&Instance| known.insert((i.port, i.addresses.clone()));
+    let instances: Vec<&Instance> = instances.iter().filter(is_first).collect();
+    let mut all = Vec::new();
+    let tiers = instances.chunk_by(|a, b| a.priority == b.priority);
+    for (tier, peers) in tiers.enumerate() {
+        let sum: u64 = peers.iter().map(|i| u64::from(i.weight)).sum();
+        for instance in peers {
+            let (own, sum) = match sum {
+                0 => (1, peers.len() as u64),
+                _ => (u64::from(instance.weight), sum),
+            };
+            let targets = pinned(&url.of_srv_record(instance.port), &instance.addresses);
+            let weight = part(weight, own, sum * targets.len() as u64);
+            let room = MOST - all.len();
+            all.extend(targets.into_iter().take(room).map(|target| Share {
+                url,
+                target,
+                weight,
+                tier,
+                record: Some(SrvSeen {
+                    name: url.host().into(),
+                    priority: instance.priority,
+                    weight: instance.weight,
+                }),
+            }));
+        }
+    }
+    all
+}
+
+/// A fraction of a weight. It is 0 only if the weight is.
+fn part(weight: u32, own: u64, all: u64) -> u32 {
+    let part = u64::from(weight) * own / all.max(1);
+    (part as u32).max(u32::from(weight > 0))
+}
+
+/// A target for each address. An address of the other family is its alternative.
+fn pinned(url: &Target, ips: &[IpAddr]) -> Vec<Target> {
+    let target = |(at, ip): (usize, &IpAddr)| {
+        let other = |o: &&IpAddr| o.is_ipv4() != ip.is_ipv4();
+        let others: Vec<_> = ips.iter().filter(other).copied().collect();
+        url.pinned(*ip, others.get(at % others.len().max(1)).copied())
+    };
+    ips.iter().enumerate().map(target).collect()
+}

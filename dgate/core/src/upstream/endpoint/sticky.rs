@@ -1,0 +1,154 @@
+//! The cookie that leads a client back to its endpoint.
+//!
+//! Its value lists keyed digests of endpoints, the newest first: `at=5f0c…e1.9a41…07`. A service uses the first one that it
+//! knows, and keeps those that it does not know. So the services of one host can share a name, and so can the two
+//! versions of a rollout. The digests are computed with the endpoints, and a request only compares them.
+
+use crate::exchange::Exchange;
+use hmac::{Hmac, KeyInit, Mac};
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderMap, HeaderValue};
+use sha2::Sha256;
+use smallvec::SmallVec;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, LazyLock};
+
+/// Maximum number of digests in a cookie.
+const MOST: usize = 8;
+/// The length of a digest in hexadecimal digits.
+const DIGITS: usize = 16;
+
+type Digests = SmallVec<[u64; MOST]>;
+
+/// The cookie of a service.
+pub(super) struct Sticky {
+    name: Arc<str>,
+    /// In the order of the endpoints.
+    digests: Box<[u64]>,
+}
+
+/// The digests that the client has sent, by the name of the cookie. A retry no longer finds them in the headers.
+#[derive(Clone, Default)]
+struct Sent(SmallVec<[(Arc<str>, Digests); 1]>);
+
+/// Keeps sticky cookies out of responses, so that a cache can store these.
+#[derive(Clone, Copy)]
+pub struct HoldCookies;
+
+/// The cookies that wait for [`HoldCookies::release`], by name.
+#[derive(Clone, Default)]
+struct Held(Vec<(Arc<str>, HeaderValue)>);
+
+impl HoldCookies {
+    /// Applies to all further responses of this exchange, also to those in the background.
+    pub fn begin(ctx: &Exchange) {
+        ctx.vars().insert(Self);
+    }
+
+    /// Adds the cookies so far to the headers for the client.
+    pub fn release(ctx: &Exchange, headers: &mut HeaderMap) {
+        let held = ctx.vars().remove::<Held>();
+        for (_, cookie) in held.unwrap_or_default().0 {
+            headers.append(SET_COOKIE, cookie);
+        }
+    }
+}
+
+impl Sticky {
+    /// `labels` identify the endpoints on all nodes. Without a `key`, the digests are valid in this process only.
+    pub(super) fn new(name: &str, key: Option<&[u8]>, labels: &[String]) -> Self {
+        // The standard library takes the keys of its hashers from the operating system.
+        static OWN: LazyLock<[u8; 8]> =
+            LazyLock::new(|| RandomState::new().hash_one(0u8).to_be_bytes());
+        let keyed = <Hmac<Sha256>>::new_from_slice(key.unwrap_or(&OWN[..]))
+            .expect("HMAC takes keys of any length");
+        let digest = |label: &String| {
+            let mut mac = keyed.clone();
+            mac.update(label.as_bytes());
+            let all: [u8; 32] = mac.finalize().into_bytes().into();
+            u64::from_be_bytes(std::array::from_fn(|at| all[at]))
+        };
+        Self {
+            name: name.into(),
+            digests: labels.iter().map(digest).collect(),
+        }
+    }
+
+    /// Moves the cookie from the headers of a request to its exchange. A browser may send the name more than once.
+    pub(super) fn take(&self, ctx: &Exchange, headers: &mut HeaderMap) {
+        let (mut digests, mut others, mut is_sent) = (Digests::new(), Vec::new(), false);
+        let lines = headers.get_all(COOKIE).iter();
+        let pairs = lines.flat_map(|line| line.as_bytes().split(|b| *b == b';'));
+        for pair in pairs.map(<[u8]>::trim_ascii).filter(|p| !p.is_empty()) {
+            let rest = pair.strip_prefix(self.name.as_bytes());
+            let Some(value) = rest.and_then(|rest| rest.strip_prefix(b"=")) else {
+                if !others.is_empty() {
+                    others.extend_from_slice(b"; ");
+                }
+                others.extend_from_slice(pair);
+                continue;
+            };
+            is_sent = true;
+            for digest in value.split(|b| *b == b'.').filter_map(parse) {
+                if digests.len() < MOST && !digests.contains(&digest) {
+                    digests.push(digest);
+                }
+            }
+        }
+        if !is_sent {
+            return;
+        }
+        match HeaderValue::try_from(others) {
+            Ok(others) if !others.is_empty() => headers.insert(COOKIE, others),
+            _ => headers.remove(COOKIE),
+        };
+        let mut vars = ctx.vars();
+        let Sent(sent) = vars.get_or_insert_default::<Sent>();
+        sent.retain(|(name, _)| *name != self.name);
+        sent.push((self.name.clone(), digests));
+    }
+
+    /// The index of the client's endpoint, if the service still has it.
+    pub(super) fn endpoint(&self, ctx: &Exchange) -> Option<usize> {
+        let position = |digest: u64| self.digests.iter().position(|own| *own == digest);
+        self.sent(ctx).into_iter().find_map(position)
+    }
+
+    /// Sets the cookie for the endpoint with this index.
+    pub(super) fn set(&self, ctx: &Exchange, at: usize, headers: &mut HeaderMap) {
+        let sent = self.sent(ctx).into_iter();
+        let others = sent.filter(|digest| !self.digests.contains(digest));
+        let all = std::iter::once(self.digests[at]).chain(others).take(MOST);
+        let all: Vec<_> = all.map(|digest| format!("{digest:0DIGITS$x}")).collect();
+        let client = ctx.client();
+        let is_https = (client.address.as_ref()).map_or(client.tls.is_some(), |a| a.https);
+        let secure = if is_https { "; Secure" } else { "" };
+        let (name, value) = (&self.name, all.join("."));
+        let text = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
+        let Ok(cookie) = HeaderValue::try_from(text) else {
+            return;
+        };
+        let mut vars = ctx.vars();
+        if vars.get::<HoldCookies>().is_none() {
+            headers.append(SET_COOKIE, cookie);
+            return;
+        }
+        let Held(held) = vars.get_or_insert_default::<Held>();
+        held.retain(|(other, _)| other != name);
+        held.push((name.clone(), cookie));
+    }
+
+    fn sent(&self, ctx: &Exchange) -> Digests {
+        let vars = ctx.vars();
+        let all = vars.get::<Sent>().map_or(&[][..], |sent| &sent.0[..]);
+        let own = all.iter().find(|(name, _)| *name == self.name);
+        own.map(|(_, digests)| digests.clone()).unwrap_or_default()
+    }
+}
+
+fn parse(text: &[u8]) -> Option<u64> {
+    let text = std::str::from_utf8(text)
+        .ok()
+        .filter(|t| t.len() == DIGITS)?;
+    u64::from_str_radix(text, 16).ok()
+}

@@ -1,0 +1,112 @@
+//! The slow start of an endpoint: when it is new or has recovered, its share grows from a tenth to its full weight.
+//!
+//! The load balancer reports with each choice whether the endpoint is down. So one rule covers health checks, circuit
+//! breakers and failed connections, and the time of a recovery starts when there are requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The share at the start.
+const FIRST: f32 = 0.1;
+const WARM: u64 = u64::MAX;
+const DOWN: u64 = u64::MAX - 1;
+
+/// The progress of one endpoint.
+#[derive(Debug)]
+pub(super) struct Warmup {
+    time: Duration,
+    epoch: Instant,
+    /// The start in milliseconds since `epoch`, or [`WARM`] or [`DOWN`].
+    since: AtomicU64,
+}
+
+impl Warmup {
+    /// Starts now if the endpoint `is_new`, and otherwise continues the `older` one.
+    pub(super) fn new(time: Duration, older: Option<&Arc<Self>>, is_new: bool) -> Arc<Self> {
+        let (epoch, since) = match older {
+            _ if is_new => (Instant::now(), 0),
+            Some(older) if older.time == time => return older.clone(),
+            // Without requests, it has not noticed its end.
+            Some(older) if older.percent().is_some() => (older.epoch, older.since.load(Relaxed)),
+            _ => (Instant::now(), WARM),
+        };
+        Arc::new(Self {
+            time,
+            epoch,
+            since: AtomicU64::new(since),
+        })
+    }
+
+    /// Records the state of the endpoint, and returns the part of its weight that it has now. `None` while it is down.
+    /// Reads the clock only during a slow start.
+    pub(super) fn observe(&self, is_down: bool) -> Option<f32> {
+        let since = self.since.load(Relaxed);
+        let (next, share) = match since {
+            _ if is_down => (DOWN, None),
+            DOWN => (self.now(), Some(FIRST)),
+            _ => match self.growing(since) {
+                Some(share) => (since, Some(share)),
+                None => (WARM, Some(1.0)),
+            },
+        };
+        if next != since {
+            // If another thread was faster, it has seen the same.
+            let _ = self.since.compare_exchange(since, next, Relaxed, Relaxed);
+        }
+        share
+    }
+
+    /// The share for statistics. `None` outside a slow start.
+    pub(super) fn percent(&self) -> Option<u8> {
+        let share = self.growing(self.since.load(Relaxed))?;
+        Some((share * 100.0).round() as u8)
+    }
+
+    fn growing(&self, since: u64) -> Option<f32> {
+        if since >= DOWN {
+            return None;
+        }
+        let passed = Duration::from_millis(self.now().saturating_sub(since));
+        (passed < self.time).then(|| FIRST + (1.0 - FIRST) * passed.div_duration_f32(self.time))
+    }
+
+    fn now(&self) -> u64 {
+        self.epoch.elapsed().as_millis() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    const TIME: Duration = Duration::from_secs(10);
+
+    #[tokio::test(start_paused = true)]
+    async fn the_share_grows_after_the_start_and_after_each_recovery() {
+        let warmup = Warmup::new(TIME, None, true);
+        for _ in 0..2 {
+            assert_eq!(warmup.observe(false), Some(FIRST));
+            advance(TIME / 2).await;
+            assert_eq!(warmup.percent(), Some(55));
+            advance(TIME / 2).await;
+            assert_eq!((warmup.observe(false), warmup.percent()), (Some(1.0), None));
+            assert_eq!(warmup.observe(true), None);
+            advance(TIME).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_time_does_not_start_again() {
+        let first = Warmup::new(TIME, None, true);
+        advance(TIME / 2).await;
+        assert_eq!(
+            Warmup::new(TIME * 5, Some(&first), false).percent(),
+            Some(19)
+        );
+        advance(TIME).await;
+        assert_eq!(Warmup::new(TIME * 5, Some(&first), false).percent(), None);
+    }
+}

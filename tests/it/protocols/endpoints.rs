@@ -1,1 +1,0 @@
-//! Sticky cookies, slow start and SRV records.

@@ -1,0 +1,294 @@
+//! The cookie of `load_balancer.sticky`.
+
+use super::*;
+use dgate_tests::upstream::RawUpstream;
+
+fn sticky(urls: impl serde::Serialize) -> Value {
+    json!({"urls": urls, "load_balancer": {"sticky": "at"}})
+}
+
+async fn visit(gateway: SocketAddr, path: &str, headers: &str) -> Reply {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
+    ask(gateway, request).await
+}
+
+/// The name and the value of the cookie that a response sets.
+fn cookie_of(reply: &Reply) -> Option<String> {
+    Some(reply.header("set-cookie")?.split(';').next()?.to_owned())
+}
+
+/// A client that keeps its cookie.
+#[derive(Default)]
+struct Browser {
+    cookie: String,
+}
+
+impl Browser {
+    /// The server that responds. A `+` follows if it has set the cookie.
+    async fn get(&mut self, gateway: SocketAddr, path: &str) -> String {
+        let reply = match self.cookie.as_str() {
+            "" => get(gateway, path).await,
+            cookie => visit(gateway, path, &format!("Cookie: {cookie}\r\n")).await,
+        };
+        let Some(cookie) = cookie_of(&reply) else {
+            return server_of(&reply);
+        };
+        self.cookie = cookie;
+        format!("{}+", server_of(&reply))
+    }
+
+    /// A new client that has got this server.
+    async fn at(gateway: SocketAddr, server: &str) -> Self {
+        for _ in 0..200 {
+            let mut browser = Self::default();
+            if browser.get(gateway, "/").await == format!("{server}+") {
+                return browser;
+            }
+        }
+        panic!("no client gets {server}");
+    }
+
+    async fn assert_stays(&mut self, gateway: SocketAddr, server: &str) {
+        for _ in 0..6 {
+            assert_eq!(self.get(gateway, "/").await, server);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_client_stays_on_its_endpoint_with_each_policy() {
+    let all = servers();
+    for policy in ["round_robin", "random", "least_request", "peak_ewma"] {
+        let mut service = sticky(urls(&all));
+        service["load_balancer"]["policy"] = policy.into();
+        let gateway = TestGateway::start(bundle(service));
+        let mut browser = Browser::default();
+        let first = browser.get(gateway.addr(), "/deep/page").await;
+        let home = first.strip_suffix('+').unwrap();
+        browser.assert_stays(gateway.addr(), home).await;
+        assert_eq!(explained(&gateway).await["sticky"], "at");
+    }
+}
+
+#[tokio::test]
+async fn the_cookie_is_for_the_whole_host_and_secure_over_https() {
+    let a = Server::new("a");
+    let mut service = sticky([a.url()]);
+    service["cookie_path"] = json!({"/": "/app"});
+    let config = json!({"proxy": {"trusted_proxies": ["127.0.0.1/32"]}});
+    let gateway = TestGateway::configured(bundle(service), config);
+    for (headers, end) in [("", ""), ("X-Forwarded-Proto: https\r\n", "; Secure")] {
+        let reply = visit(gateway.addr(), "/deep/page", headers).await;
+        let (_, attributes) = reply.header("set-cookie").unwrap().split_once(';').unwrap();
+        assert_eq!(attributes, format!(" Path=/; HttpOnly; SameSite=Lax{end}"));
+    }
+}
+
+#[tokio::test]
+async fn invalid_cookies_are_replaced_and_upstreams_see_none() {
+    let a = Server::new("a");
+    let gateway = TestGateway::start(bundle(sticky([a.url()])));
+    let good = Browser::at(gateway.addr(), "a").await.cookie;
+    let many: Vec<_> = (0..200).map(|n| format!("{n:016x}")).collect();
+    for (sent, is_replaced, rest) in [
+        (good.clone(), false, None),
+        (format!("x=1; {good}; y=2"), false, Some("x=1; y=2")),
+        (format!("x=1\r\nCookie: {good}"), false, Some("x=1")),
+        (format!("at=0123456789abcdef; {good}"), false, None),
+        (format!("{good}; at=old"), false, None),
+        ("cat=1; atx=2".to_owned(), true, Some("cat=1; atx=2")),
+        ("at=".to_owned(), true, None),
+        ("at=äääääääa.".to_owned(), true, None),
+        (format!("at={}", a.upstream.addr()), true, None),
+        (good[..good.len() - 1].to_owned(), true, None),
+        (format!("at={}", many.join(".")), true, None),
+    ] {
+        let reply = visit(gateway.addr(), "/", &format!("Cookie: {sent}\r\n")).await;
+        let new = cookie_of(&reply);
+        assert_eq!((reply.status, new.is_some()), (200, is_replaced), "{sent}");
+        assert!(new.is_none_or(|new| new.starts_with(&good) && new.len() < 150));
+        assert_eq!(a.got("cookie").as_deref(), rest, "{sent}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_leaves_an_unhealthy_endpoint_and_does_not_return() {
+    let all = servers();
+    let mut service = sticky(urls(&all[..2]));
+    service["health_check"] = quick_checks();
+    let gateway = TestGateway::start(bundle(service));
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    all[0].respond(500);
+    until_health(&gateway, 0, "unhealthy").await;
+    assert_eq!(browser.get(gateway.addr(), "/").await, "b+");
+    all[0].respond(200);
+    until_health(&gateway, 0, "healthy").await;
+    browser.assert_stays(gateway.addr(), "b").await;
+}
+
+#[tokio::test]
+async fn a_retry_moves_a_client_only_if_its_endpoint_is_down() {
+    let [a, b, _] = servers();
+    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    a.respond(502);
+    assert_eq!(browser.get(gateway.addr(), "/").await, "b");
+    assert_eq!(b.got("cookie"), None);
+    a.respond(200);
+    browser.assert_stays(gateway.addr(), "a").await;
+    drop(a);
+    assert_eq!(browser.get(gateway.addr(), "/").await, "b+");
+    b.respond(500);
+    assert_eq!(Browser::default().get(gateway.addr(), "/").await, "b");
+}
+
+#[tokio::test]
+async fn changes_move_only_the_clients_of_removed_endpoints() {
+    let [a, b, c] = servers();
+    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    change(&gateway, sticky([c.url(), b.url(), a.url()])).await;
+    browser.assert_stays(gateway.addr(), "a").await;
+    let draining = json!([{"url": a.url(), "weight": 0}, b.url()]);
+    change(&gateway, sticky(draining)).await;
+    browser.assert_stays(gateway.addr(), "a").await;
+    assert_eq!(spread(gateway.addr(), 4).await, "b=4");
+    change(&gateway, sticky([b.url()])).await;
+    assert_eq!(browser.get(gateway.addr(), "/").await, "b+");
+    change(&gateway, sticky([a.url(), b.url()])).await;
+    browser.assert_stays(gateway.addr(), "b").await;
+}
+
+#[tokio::test]
+async fn two_services_of_one_host_share_a_cookie_name() {
+    let all = servers();
+    let mut resources = bundle(sticky(urls(&all)));
+    let mut other = sticky(urls(&all));
+    other["name"] = "other".into();
+    resources["services"].as_array_mut().unwrap().push(other);
+    let route = json!({"name": "other", "paths": ["/other"], "service": "other"});
+    resources["routes"].as_array_mut().unwrap().push(route);
+    let gateway = TestGateway::start(resources);
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    let second = browser.get(gateway.addr(), "/other").await;
+    let second = second.strip_suffix('+').unwrap();
+    for _ in 0..4 {
+        assert_eq!(browser.get(gateway.addr(), "/").await, "a");
+        assert_eq!(browser.get(gateway.addr(), "/other").await, second);
+    }
+}
+
+#[tokio::test]
+async fn a_client_has_one_endpoint_in_each_version_of_a_rollout() {
+    let ([a, b, c], d) = (servers(), Server::new("d"));
+    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let mut browser = Browser::at(gateway.addr(), "a").await;
+    let changes = bundle(sticky([c.url(), d.url()]));
+    let rollout = json!({"changes": changes, "steps": ["50%"], "interval": "1h", "sticky": "none"});
+    let started = gateway
+        .admin("POST", "/api/v1/rollout", Some(rollout))
+        .await;
+    assert_eq!(started.status, 201, "{}", started.text());
+    let mut seen = std::collections::BTreeSet::new();
+    for _ in 0..60 {
+        seen.insert(browser.get(gateway.addr(), "/").await);
+    }
+    let seen = Vec::from_iter(seen).join(" ");
+    assert!(seen == "a c c+" || seen == "a d d+", "{seen}");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_addresses_of_one_name_keep_their_clients_after_a_restart() {
+    use super::dns::{Dns, Zone};
+    let a = Server::new("a");
+    // It responds without `X-Server`.
+    let _second = TestUpstream::echo_at(SocketAddr::from(([127, 0, 0, 2], a.port())));
+    let mut zone = Zone::default();
+    zone.hosts.extend([("pods.test", 1), ("pods.test", 2)]);
+    let dns = Dns::start(zone).await;
+    let mut config = dns.config();
+    config["storage"] = json!({"path": "data"});
+    config["resources"] = bundle(sticky([format!("http://pods.test:{}", a.port())]));
+    let gateway = Process::start(config.clone());
+    let mut first = Browser::at(gateway.addr(), "a").await;
+    let mut second = Browser::at(gateway.addr(), "200").await;
+    let gateway = gateway.kill().serve(&[]);
+    second.assert_stays(gateway.addr(), "200").await;
+    first.assert_stays(gateway.addr(), "a").await;
+    // Another storage has another key.
+    let other = Process::start(config);
+    assert!(first.get(other.addr(), "/").await.ends_with('+'));
+}
+
+#[tokio::test]
+async fn a_websocket_handshake_sets_the_cookie_and_follows_it() {
+    let switching = |name: &str| {
+        RawUpstream::answering(format!(
+            "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nX-Server: {name}\r\n\r\n"
+        ))
+    };
+    let (a, b) = (switching("a"), switching("b"));
+    let gateway = TestGateway::start(bundle(sticky([a.url(), b.url()])));
+    let handshake = async |cookie: &str| {
+        let mut conn = Conn::open(gateway.addr()).await;
+        conn.send(format!(
+            "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nCookie: {cookie}\r\n\r\n"
+        ))
+        .await;
+        conn.read_head().await
+    };
+    let first = handshake("x=1").await;
+    assert_eq!(first.status, 101);
+    for _ in 0..3 {
+        let next = handshake(&cookie_of(&first).unwrap()).await;
+        assert_eq!(
+            (server_of(&next), cookie_of(&next)),
+            (server_of(&first), None)
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_cache_stores_responses_without_the_cookie() {
+    let a = Server::new("a");
+    let mut resources = bundle(sticky([a.url()]));
+    resources["routes"][0]["plugins"] = json!([{"name": "cache", "config": {"ttl": "1h"}}]);
+    let gateway = TestGateway::start(resources);
+    let mut browser = Browser::default();
+    assert_eq!(browser.get(gateway.addr(), "/").await, "a+");
+    assert_eq!(Browser::default().get(gateway.addr(), "/").await, "a");
+    // The sticky cookie does not make a request personal.
+    for path in ["/", "/second", "/second"] {
+        assert_eq!(browser.get(gateway.addr(), path).await, "a");
+    }
+    assert_eq!(a.upstream.requests().len(), 2);
+    browser.cookie.push_str("; session=1");
+    browser.get(gateway.addr(), "/").await;
+    assert_eq!(a.upstream.requests().len(), 3);
+}
+
+#[tokio::test]
+async fn invalid_settings_are_rejected() {
+    let a = Server::new("a");
+    let gateway = TestGateway::start(bundle(sticky([a.url()])));
+    for (balancing, expected) in [
+        (json!({"sticky": "at", "policy": "hash"}), "`policy: hash`"),
+        (json!({"sticky": ""}), "name of a cookie"),
+        (json!({"sticky": "a b"}), "name of a cookie"),
+        (json!({"sticky": "a=b"}), "name of a cookie"),
+        (json!({"sticky": "cookie:id"}), "name of a cookie"),
+        (json!({"sticky": "a".repeat(129)}), "name of a cookie"),
+    ] {
+        let service = json!({"urls": [a.url()], "load_balancer": balancing});
+        let reply = gateway.admin("PUT", "/api/v1/service/default/svc", Some(service));
+        let reply = reply.await;
+        let text = reply.text();
+        assert_eq!(reply.status, 422, "{text}");
+        assert!(
+            text.contains(expected) && text.contains("/load_balancer/sticky"),
+            "{text}"
+        );
+    }
+}
