@@ -8,6 +8,8 @@ mod body;
 mod connection;
 mod endpoint;
 mod frames;
+#[cfg(test)]
+mod fuzz;
 mod handshake;
 mod request;
 mod session;
