@@ -3,6 +3,7 @@
 use super::dns::{A, Dns, SRV, Srv, Zone};
 use super::*;
 
+/// Tests that read the states of endpoints need a name of their own, because the gateways of a process share those.
 const URL: &str = "http://_web._tcp.shop.test";
 const NODE: &str = "node.test";
 
@@ -59,7 +60,7 @@ async fn weight_0_gets_next_to_nothing_beside_other_weights() {
 async fn the_next_priority_serves_until_the_first_is_healthy_again() {
     let [a, b, _] = servers();
     let zone = Zone::of(vec![(10, 4, a.port(), NODE), (20, 1, b.port(), NODE)]);
-    let service = json!({"urls": [URL], "health_check": quick_checks()});
+    let service = json!({"urls": ["http://_tiers._tcp.shop.test"], "health_check": quick_checks()});
     let (_dns, gateway) = serve(zone, service).await;
     assert_eq!(spread(gateway.addr(), 4).await, "a=4");
     let shown = &explained(&gateway).await["endpoints"];
@@ -131,7 +132,7 @@ async fn a_truncated_response_is_repeated_over_tcp_and_limited() {
     let mut zone = Zone::of(records.collect());
     zone.srv.push((1, 1, a.port(), NODE));
     zone.truncates = true;
-    let (_dns, gateway) = serve(zone, json!({"urls": [URL]})).await;
+    let (_dns, gateway) = serve(zone, json!({"urls": ["http://_many._tcp.shop.test"]})).await;
     assert_eq!(spread(gateway.addr(), 1).await, "a=1");
     assert_eq!(explained(&gateway).await["endpoints_omitted"], 256 - 50);
 }
