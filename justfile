@@ -19,7 +19,7 @@ fix:
 test *ARGS:
     cargo nextest run --locked {{ if ARGS == "" { "--workspace" } else { ARGS } }}
 
-# Run a fuzz target with libFuzzer: requests, responses, paths, cookies, config or messages. ARGS go to libFuzzer
+# Run a fuzz target with libFuzzer: requests, responses, paths, cookies, proxy_protocol, config or messages. ARGS go to libFuzzer
 fuzz TARGET SECONDS="600" *ARGS:
     #!/usr/bin/env bash
     set -euo pipefail

@@ -141,6 +141,7 @@ pub(crate) fn take_over(
     control
         .set_globals(globals)
         .map_err(|e| StartError::refused(e, source))?;
+    control.resolvers().set(&loaded.config.proxy.resolvers);
     gateway.set_settings(settings);
     server.reload(gateway);
     // A self-signed certificate from the start is kept.
