@@ -83,7 +83,7 @@ test("an upload returns whole, and one that is too large gets its status", async
     return [response.status, (await response.text()) === body];
   };
   assert.deepEqual(await page.evaluate(upload, 3_000_000), [200, true]);
-  assert.deepEqual(await page.evaluate(upload, 20_000_000), [413, false]);
+  assert.deepEqual(await page.evaluate(upload, 6_000_000), [413, false]);
 });
 
 test("a response that breaks off fails", async () => {

@@ -52,3 +52,20 @@ def test_module_and_access_log_show_the_version(gateway, echo):
     started = gateway(HTTP3, bundle, log={"format": "json"})
     assert Client(started.tls_port).get()["body"] == b"HTTP/3"
     until(lambda: '"protocol":"HTTP/3.0"' in started.log(), started.log)
+
+
+def test_client_that_has_vanished_does_not_hold_a_shutdown(gateway, echo):
+    started = gateway({**HTTP3, "shutdown_timeout": "10m"}, resources(echo), log={"format": "json"})
+    client = Client(started.tls_port)
+    client.get()
+    client.send("/unacknowledged")
+
+    def has_arrived():
+        for packet in client.packets():
+            client.socket.send(packet)
+        return "/unacknowledged" in started.log()
+
+    until(has_arrived, started.log)
+    started.process.terminate()
+    assert started.process.wait(30) == 0
+    assert '"reason":"unreachable"' in started.log()
