@@ -39,7 +39,7 @@ where
         let info = ConnInfo::of(&a.peer, &a.local, None, a.permit);
         tokio::spawn(serve(a.stream, info, limits, handler.clone(), a.guard));
     };
-    tokio::spawn(listener.accept(Drain::new(), Arc::default(), on_accept));
+    tokio::spawn(listener.accept(Drain::new(), Arc::default(), |_| false, on_accept));
     addr
 }
 

@@ -174,7 +174,7 @@ impl Server {
                 tokio::spawn(serve(a.stream, info, limits, app.clone(), a.guard));
             }
         };
-        tokio::spawn(listener.accept(app.drain.clone(), bounds.clone(), on_accept));
+        tokio::spawn(listener.accept(app.drain.clone(), bounds.clone(), |_| false, on_accept));
         Self { addr, app, bounds }
     }
 
