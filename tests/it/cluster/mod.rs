@@ -14,6 +14,7 @@ mod load;
 #[cfg(target_os = "linux")]
 mod namespaces;
 mod recovery;
+mod sticky;
 mod undo;
 
 use dgate_tests::client::{DEADLINE, Reply, get, poll_until};

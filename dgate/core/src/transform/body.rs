@@ -16,8 +16,8 @@ pub enum Rewritten {
     Untouched(Body),
 }
 
-/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`. The body of
-/// `application/grpc+json` is no JSON document, but a stream of framed messages.
+/// Whether a message has a JSON media type: `application/json`, `text/json`, or a type that ends in `+json`. That includes
+/// `application/grpc+json`: some servers read and write it as plain JSON, so a client could otherwise avoid a transformation.
 pub fn is_json(headers: &HeaderMap) -> bool {
     let text = headers
         .get(header::CONTENT_TYPE)
@@ -29,7 +29,7 @@ pub fn is_json(headers: &HeaderMap) -> bool {
             .is_some_and(|tail| tail.eq_ignore_ascii_case(end))
     };
     let is = |name: &str| media_type.eq_ignore_ascii_case(name);
-    is("application/json") || is("text/json") || ends("+json") && !crate::grpc::is_grpc(headers)
+    is("application/json") || is("text/json") || ends("+json")
 }
 
 /// Applies the operations to a JSON body of at most `limit` bytes, and updates the headers that describe it. Like

@@ -27,11 +27,45 @@ async fn a_new_endpoint_gets_a_small_share_with_each_policy() {
         };
         let gateway = TestGateway::start(bundle(with(&all[..2])));
         change(&gateway, with(&all)).await;
-        // About 7 are expected, and 50 without a slow start. `peak_ewma` may prefer the new endpoint by far.
+        // About 7 are expected, and 50 without a slow start. `peak_ewma` may prefer the new endpoint, which then gets 10.
         let new = counts(gateway.addr(), 150).await.remove("c").unwrap_or(0);
-        let most = if policy == "peak_ewma" { 60 } else { 30 };
-        assert!(new < most, "{policy}: {new}");
+        assert!(new < 33, "{policy}: {new}");
         assert_eq!(starting(&gateway).await, [false, false, true], "{policy}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_endpoint_gets_a_small_share_although_the_other_one_is_busy() {
+    let arrived = Arc::new(tokio::sync::Notify::new());
+    let notify = arrived.clone();
+    let busy = TestUpstream::with(move |request| {
+        let notify = notify.clone();
+        async move {
+            if request.path() == "/hold" {
+                notify.notify_one();
+                std::future::pending::<()>().await;
+            }
+            http::Response::new("busy")
+        }
+    });
+    let new = Server::new("new");
+    for policy in ["least_request", "peak_ewma"] {
+        let with = |urls: &[String]| {
+            let mut service = slow(urls);
+            service["load_balancer"]["policy"] = policy.into();
+            service
+        };
+        let gateway = TestGateway::start(bundle(with(&[busy.url()])));
+        let mut held = Conn::open(gateway.addr()).await;
+        held.send("GET /hold HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .await;
+        tokio::time::timeout(DEADLINE, arrived.notified())
+            .await
+            .unwrap();
+        change(&gateway, with(&[busy.url(), new.url()])).await;
+        // Up to 10 are expected, and 100 without a slow start.
+        let new = counts(gateway.addr(), 100).await.remove("new").unwrap_or(0);
+        assert!(new < 35, "{policy}: {new}");
     }
 }
 

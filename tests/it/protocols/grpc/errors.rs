@@ -3,7 +3,7 @@
 use super::*;
 use dgate_tests::client::{ask, get, poll_until};
 use dgate_tests::process::Process;
-use dgate_tests::upstream::ClosedPort;
+use dgate_tests::upstream::{ClosedPort, TestUpstream};
 
 fn with_plugins(mut bundle: Value, plugins: Value) -> Value {
     bundle["routes"][0]["plugins"] = plugins;
@@ -225,14 +225,32 @@ async fn logs_and_metrics_have_the_http_status_and_the_error() {
 }
 
 #[tokio::test]
-async fn plugins_for_json_leave_messages_in_json_alone() {
-    let mut server = Server::start().await;
-    let json = json!({"add": {"json": {"/a": 1}}});
+async fn the_media_type_of_grpc_does_not_avoid_operations_on_json() {
+    let upstream = TestUpstream::with(async |_| {
+        let response = http::Response::builder().header("content-type", "application/grpc+json");
+        response.body(r#"{"secret":1}"#).unwrap()
+    });
+    let remove = json!({"remove": {"json": ["/secret"]}});
     let plugins = json!([
-        {"name": "request-transform", "config": json},
-        {"name": "response-transform", "config": json},
-        {"name": "compress"},
+        {"name": "request-transform", "config": remove},
+        {"name": "response-transform", "config": remove},
     ]);
+    let gateway = TestGateway::start(json!({
+        "namespaces": [{"name": "default"}],
+        "services": [{"name": "plain", "urls": [upstream.url()]}],
+        "routes": [{"name": "all", "paths": ["/**"], "service": "plain", "plugins": plugins}],
+    }));
+    let head =
+        "POST / HTTP/1.1\r\nHost: a\r\nContent-Type: application/grpc+json\r\nContent-Length: 12";
+    let reply = ask(gateway.addr(), format!("{head}\r\n\r\n{{\"secret\":1}}")).await;
+    assert_eq!(upstream.requests()[0].body, "{}");
+    assert_eq!(reply.text(), "{}");
+}
+
+#[tokio::test]
+async fn compress_leaves_messages_in_json_alone() {
+    let mut server = Server::start().await;
+    let plugins = json!([{"name": "compress"}]);
     let gateway = TestGateway::start(with_plugins(server.bundle(), plugins));
     let long = format!("[{}0]", "0,".repeat(2000));
     for media_type in ["application/grpc+json", "application/grpc-web+json"] {

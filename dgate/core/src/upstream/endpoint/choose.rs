@@ -209,21 +209,29 @@ impl Set {
         let tiers = self.serving().filter(|at| fit(*at));
         let tier = tiers.map(|at| self.tiers[at]).min()?;
         let fit = |at: usize| self.tiers[at] == tier && fit(at);
-        let pick = || self.balancer.pick(ctx, parts, &self.list, again, fit);
+        let pick_except = |passed: &[usize]| {
+            let fit = |at: usize| fit(at) && !passed.contains(&at);
+            self.balancer.pick(ctx, parts, &self.list, again, fit)
+        };
         if !self.starts_slowly {
-            return pick();
+            return pick_except(&[]);
         }
         // Shares are relative: if all endpoints are new, none has another to leave its requests to.
         let rivals = self.serving().filter(|at| fit(*at));
         let largest = rivals.filter_map(|at| shares[at]).fold(0.0, f32::max);
+        let mut passed: SmallVec<[usize; 4]> = SmallVec::new();
         for _ in 0..DRAWS {
-            let at = pick()?;
+            let at = pick_except(&passed)?;
             // An endpoint that is down has no share. It gets the few requests that try it.
             if shares[at].is_none_or(|share| fastrand::f32() * largest <= share) {
                 return Some(at);
             }
+            // A policy that compares loads would choose the same idle endpoint in each draw.
+            if (self.list[at].state.as_ref()).is_some_and(|state| state.load.is_some()) {
+                passed.push(at);
+            }
         }
-        pick()
+        pick_except(&passed)
     }
 
     /// The endpoints whose weights give them requests.
