@@ -15,10 +15,15 @@ use std::task::{Context, Poll, ready};
 /// What `grpc-message` encodes beside the bytes that are not ASCII.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
+/// The formats of messages that an error repeats in its media type. Some clients compare it with that of their request.
+const FORMATS: [&[u8]; 3] = [b"", b"+proto", b"+json"];
+
 /// The client of a call.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller {
     variant: Variant,
+    /// An index into [`FORMATS`], which keeps the record of a request small.
+    format: u8,
     /// Whether its version of HTTP always delivers trailers.
     reads_trailers: bool,
 }
@@ -27,8 +32,12 @@ impl Caller {
     /// `None` if the request is no call.
     #[inline]
     pub(crate) fn of<B>(req: &http::Request<B>) -> Option<Self> {
-        Variant::of_call(req).map(|variant| Self {
+        let variant = Variant::of_call(req)?;
+        let (_, suffix) = Variant::parse(req.headers().get(header::CONTENT_TYPE)?)?;
+        let format = FORMATS.iter().position(|known| *known == suffix);
+        Some(Self {
             variant,
+            format: format.unwrap_or(0) as u8,
             reads_trailers: req.version() >= Version::HTTP_2,
         })
     }
@@ -40,8 +49,9 @@ impl Caller {
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::CONTENT_ENCODING);
+        let media_type = self.variant.media_type(FORMATS[usize::from(self.format)]);
         // Fails only if the map is full.
-        let _ = headers.try_insert(header::CONTENT_TYPE, self.variant.media_type(b""));
+        let _ = headers.try_insert(header::CONTENT_TYPE, media_type);
         add_status(headers, status, title.unwrap_or("The request has failed"));
     }
 

@@ -87,19 +87,7 @@ fn millis(nanos: u64) -> String {
 
 /// Adds the value after those of the upstream.
 pub(super) fn add(headers: &mut HeaderMap, value: &str) {
-    // CDNs and nginx prefer these headers to `Cache-Control`.
-    let overrides = |name: &&HeaderName| {
-        let name = name.as_str();
-        name.ends_with("-cache-control")
-            || matches!(
-                name,
-                "surrogate-control" | "edge-control" | "x-accel-expires"
-            )
-    };
-    let names: Vec<_> = headers.keys().filter(overrides).cloned().collect();
-    for name in names {
-        headers.remove(name);
-    }
+    crate::content::remove_cache_overrides(headers);
     let directives = headers.get_all(CACHE_CONTROL).iter();
     let is_final = (directives.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')))
         .any(|one| one.trim_ascii().eq_ignore_ascii_case(b"no-transform"));

@@ -24,6 +24,8 @@ pub(super) struct Zone {
     pub(super) has_additional: bool,
     /// Whether SRV responses over UDP are empty and marked as truncated.
     pub(super) truncates: bool,
+    /// Whether such responses end inside their first record instead.
+    pub(super) cuts_a_record: bool,
     /// If not 0, the code of all responses.
     pub(super) error: u8,
     pub(super) asked: Vec<(String, u16)>,
@@ -52,6 +54,7 @@ impl Zone {
         let is_cut = is_udp && self.truncates && kind == SRV;
         let (mut answers, mut additional) = (Vec::new(), Vec::new());
         match kind {
+            _ if is_cut && self.cuts_a_record => answers.push(encoded(&name)),
             _ if is_cut || self.error != 0 => {}
             A => answers = self.addresses(&name),
             SRV => {

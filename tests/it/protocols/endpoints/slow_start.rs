@@ -117,12 +117,16 @@ async fn a_recovered_endpoint_starts_slowly() {
     let mut service = slow(urls(&all[..2]));
     service["health_check"] = quick_checks();
     let gateway = TestGateway::start(bundle(service));
-    for (status, health) in [(500, "unhealthy"), (200, "healthy")] {
-        all[0].respond(status);
-        until_health(&gateway, 0, health).await;
+    // No request notices the first outage.
+    for (at, expected) in [(0, [true, false]), (1, [true, true])] {
+        all[at].respond(500);
+        until_health(&gateway, at, "unhealthy").await;
+        counts(gateway.addr(), at).await;
+        all[at].respond(200);
+        until_health(&gateway, at, "healthy").await;
         get(gateway.addr(), "/").await;
+        assert_eq!(starting(&gateway).await, expected);
     }
-    assert_eq!(starting(&gateway).await, [true, false]);
 }
 
 #[tokio::test]

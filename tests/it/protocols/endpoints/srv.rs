@@ -138,6 +138,15 @@ async fn a_truncated_response_is_repeated_over_tcp_and_limited() {
 }
 
 #[tokio::test]
+async fn a_response_that_ends_inside_a_record_is_repeated_over_tcp() {
+    let a = Server::new("a");
+    let mut zone = Zone::of(vec![(1, 1, a.port(), NODE)]);
+    (zone.truncates, zone.cuts_a_record) = (true, true);
+    let (_dns, gateway) = serve(zone, json!({"urls": [URL]})).await;
+    assert_eq!(spread(gateway.addr(), 1).await, "a=1");
+}
+
+#[tokio::test]
 async fn a_host_without_an_address_does_not_affect_the_others() {
     let [a, b, _] = servers();
     let records = vec![(1, 1, a.port(), "gone.test"), (1, 1, b.port(), NODE)];

@@ -270,6 +270,30 @@ async fn the_cache_stores_responses_without_the_cookie() {
 }
 
 #[tokio::test]
+async fn only_the_response_with_the_cookie_is_private() {
+    const PUBLIC: &str = "public, max-age=600, s-maxage=900";
+    let upstream = TestUpstream::with(async |_| {
+        let response = http::Response::builder().header("cache-control", PUBLIC);
+        response
+            .header("cdn-cache-control", "max-age=900")
+            .body("a")
+            .unwrap()
+    });
+    for plugins in [json!([]), json!([{"name": "cache"}])] {
+        let mut resources = bundle(sticky([upstream.url()]));
+        resources["routes"][0]["plugins"] = plugins;
+        let gateway = TestGateway::start(resources);
+        let first = get(gateway.addr(), "/").await;
+        assert_eq!(first.header("cache-control"), Some("private, max-age=600"));
+        assert_eq!(first.header("cdn-cache-control"), None);
+        let cookie = format!("Cookie: {}\r\n", cookie_of(&first).unwrap());
+        let second = visit(gateway.addr(), "/", &cookie).await;
+        assert_eq!(second.header("cache-control"), Some(PUBLIC));
+    }
+    assert_eq!(upstream.requests().len(), 3);
+}
+
+#[tokio::test]
 async fn invalid_settings_are_rejected() {
     let a = Server::new("a");
     let gateway = TestGateway::start(bundle(sticky([a.url()])));

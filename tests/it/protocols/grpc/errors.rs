@@ -225,6 +225,18 @@ async fn logs_and_metrics_have_the_http_status_and_the_error() {
 }
 
 #[tokio::test]
+async fn an_error_names_the_format_of_the_request() {
+    let down = ClosedPort::new();
+    let gateway = TestGateway::start(bundle(down.addr()));
+    for media_type in ["application/grpc-web+proto", "application/grpc+json"] {
+        let reply = call(&gateway, (media_type, Version::HTTP_2), &[])
+            .reply()
+            .await;
+        assert_eq!(reply.header("content-type"), media_type);
+    }
+}
+
+#[tokio::test]
 async fn the_media_type_of_grpc_does_not_avoid_operations_on_json() {
     let upstream = TestUpstream::with(async |_| {
         let response = http::Response::builder().header("content-type", "application/grpc+json");

@@ -73,7 +73,11 @@ impl Endpoint {
     fn share(&self) -> Option<f32> {
         let state = self.state.as_ref()?;
         let is_down = self.reach.is_down() || !state.fit() || !state.admits(true);
-        state.warmup.as_ref()?.observe(is_down)
+        let warmup = state.warmup.as_ref()?;
+        if (state.health.as_ref()).is_some_and(|health| health.take_outage()) {
+            warmup.observe(true);
+        }
+        warmup.observe(is_down)
     }
 
     /// This endpoint with only the connections of one client, for the PROXY protocol.

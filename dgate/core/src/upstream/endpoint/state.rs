@@ -61,6 +61,10 @@ impl EndpointState {
             .then(|| older.and_then(|o| o.load.clone()))
             .map(|same| same.unwrap_or_else(Load::new));
         let older_warmup = older.and_then(|o| o.warmup.as_ref());
+        if let (None, Some(health)) = (older_warmup, &health) {
+            // An outage from before `slow_start` was set does not count.
+            health.take_outage();
+        }
         let warmup = (config.slow_start).map(|time| Warmup::new(time, older_warmup, is_new));
         let is_watched = breaker.is_some() || health.is_some() || load.is_some();
         if !is_watched && warmup.is_none() && record.is_none() {

@@ -49,7 +49,7 @@ impl HoldCookies {
     pub fn release(ctx: &Exchange, headers: &mut HeaderMap) {
         let held = ctx.vars().remove::<Held>();
         for (_, cookie) in held.unwrap_or_default().0 {
-            headers.append(SET_COOKIE, cookie);
+            add(headers, cookie);
         }
     }
 }
@@ -130,7 +130,7 @@ impl Sticky {
         };
         let mut vars = ctx.vars();
         if vars.get::<HoldCookies>().is_none() {
-            headers.append(SET_COOKIE, cookie);
+            add(headers, cookie);
             return;
         }
         let Held(held) = vars.get_or_insert_default::<Held>();
@@ -144,6 +144,12 @@ impl Sticky {
         let own = all.iter().find(|(name, _)| *name == self.name);
         own.map(|(_, digests)| digests.clone()).unwrap_or_default()
     }
+}
+
+/// A CDN that stored the cookie would lead all its clients to one endpoint.
+fn add(headers: &mut HeaderMap, cookie: HeaderValue) {
+    crate::content::make_private(headers);
+    headers.append(SET_COOKIE, cookie);
 }
 
 fn parse(text: &[u8]) -> Option<u64> {

@@ -7,7 +7,9 @@
 use super::Family;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::config::{
+    NameServerConfig, ProtocolConfig, ResolveHosts, ResolverConfig, ResolverOpts,
+};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
@@ -26,7 +28,7 @@ const LAST_FOR: Duration = Duration::from_secs(5);
 const ALIVE_FOR: Duration = Duration::from_secs(15);
 
 /// A name server.
-pub(super) struct Server<R = TokioResolver> {
+pub(super) struct Server<R = Transports> {
     resolver: R,
     /// When it was last silent. Some servers ignore only the queries for IPv6.
     silent: Mutex<[Option<Instant>; 2]>,
@@ -37,6 +39,35 @@ pub(super) struct Server<R = TokioResolver> {
 impl Server {
     /// `options` has `ndots`, `timeout`, `attempts` and `edns0` from resolv.conf.
     pub(super) fn new(server: NameServerConfig, options: &ResolverOpts) -> Result<Self, NetError> {
+        let mut tcp = server.clone();
+        (tcp.connections).retain(|one| matches!(one.protocol, ProtocolConfig::Tcp));
+        Ok(Self::with(Transports {
+            usual: Transports::resolver(server, options)?,
+            tcp: Transports::resolver(tcp, options)?,
+        }))
+    }
+}
+
+/// The ways to reach one name server.
+#[derive(Clone)]
+pub(super) struct Transports {
+    usual: TokioResolver,
+    tcp: TokioResolver,
+}
+
+impl Transports {
+    async fn lookup(self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
+        match self.usual.lookup(name.clone(), kind).await {
+            // Some servers truncate inside a record. hickory then fails before it reads the flag.
+            Err(NetError::Proto(_)) => self.tcp.lookup(name, kind).await,
+            result => result,
+        }
+    }
+
+    fn resolver(
+        server: NameServerConfig,
+        options: &ResolverOpts,
+    ) -> Result<TokioResolver, NetError> {
         let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
         let mut builder =
             TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
@@ -54,7 +85,7 @@ impl Server {
         // Some home routers do not keep the case of a name. Random source ports remain against forged responses.
         own.case_randomization = false;
         own.os_port_selection = false;
-        Ok(Self::with(builder.build()?))
+        builder.build()
     }
 }
 
@@ -78,10 +109,7 @@ pub(super) async fn ask(
         RecordType::AAAA => Family::V6,
         _ => Family::V4,
     };
-    let query = |resolver: &TokioResolver| {
-        let (resolver, name) = (resolver.clone(), name.clone());
-        async move { resolver.lookup(name, kind).await }
-    };
+    let query = |transports: &Transports| transports.clone().lookup(name.clone(), kind);
     let decides = |result: &Result<Lookup, NetError>| {
         matches!(
             result,

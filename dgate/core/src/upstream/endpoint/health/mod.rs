@@ -33,6 +33,8 @@ pub(super) struct Health {
     /// Whether successful checks end an ejection. They do not if requests got error responses while the checks
     /// succeeded.
     lifted_by_checks: AtomicBool,
+    /// For [`Self::take_outage`].
+    had_outage: AtomicBool,
     probe: Probe,
     checking: AtomicBool,
     checks: Mutex<Option<Checks>>,
@@ -61,6 +63,7 @@ impl Health {
             ejected_until: AtomicU64::new(0),
             failures: Mutex::default(),
             lifted_by_checks: AtomicBool::new(false),
+            had_outage: AtomicBool::new(false),
             probe,
             checking: AtomicBool::new(false),
             checks: Mutex::new(None),
@@ -93,6 +96,11 @@ impl Health {
     /// Whether the endpoint gets requests. Reads the clock only if it was ejected.
     pub(super) fn fit(&self) -> bool {
         !self.unhealthy.load(Relaxed) && !self.ejected()
+    }
+
+    /// Whether the endpoint has become unhealthy or was ejected since the last call. It may be back already.
+    pub(super) fn take_outage(&self) -> bool {
+        self.had_outage.load(Relaxed) && self.had_outage.swap(false, Relaxed)
     }
 
     /// Whether passive checks have ejected the endpoint.
@@ -158,6 +166,7 @@ impl Health {
         }
         let time = passive.eject_for.as_millis() as u64;
         self.ejected_until.store(self.now() + time.max(1), Relaxed);
+        self.had_outage.store(true, Relaxed);
         let failures = std::mem::take(&mut *self.failures.lock());
         let down = failures.iter().all(|(_, answered)| !answered) || self.row.load(Relaxed) < 0;
         self.lifted_by_checks.store(down, Relaxed);
@@ -190,6 +199,7 @@ impl Health {
         let lifts = good && enough && self.lifted_by_checks.load(Relaxed);
         let lifted = lifts && self.ejected_until.swap(0, Relaxed) != 0;
         if enough && self.unhealthy.swap(!good, Relaxed) == good || lifted {
+            self.had_outage.fetch_or(!good, Relaxed);
             let word = if good { "back" } else { "unhealthy" };
             self.log(word, result.err().as_deref());
         }
