@@ -1,10 +1,13 @@
 """HTTP/3 requests, with aioquic as the client. test_quic.py tests the connections."""
 
 import json
+import select
+import socket
+import urllib.request
 
 import pytest
-from conftest import until
-from test_quic import Client, resources
+from conftest import free_port, until
+from test_quic import Client, has_ipv6, resources
 
 HTTP3 = {"tls": {"http3": True}}
 
@@ -52,6 +55,32 @@ def test_module_and_access_log_show_the_version(gateway, echo):
     started = gateway(HTTP3, bundle, log={"format": "json"})
     assert Client(started.tls_port).get()["body"] == b"HTTP/3"
     until(lambda: '"protocol":"HTTP/3.0"' in started.log(), started.log)
+
+
+def test_status_lists_the_protocol(gateway):
+    with urllib.request.urlopen(f"http://127.0.0.1:{gateway(HTTP3).admin_port}/api/v1/status") as response:
+        protocols = [listener["protocols"] for listener in json.load(response)["listeners"]]
+    assert protocols == [["http/1.1", "h2c"], ["http/1.1", "h2", "h3"], ["http/1.1"]]
+
+
+@pytest.mark.parametrize("listen", ["0.0.0.0", "[::]"])
+def test_proxy_header_has_the_addresses_of_the_handshake(gateway, listen):
+    if listen == "[::]" and not has_ipv6():
+        pytest.skip("this machine has no IPv6")
+    with socket.create_server(("127.0.0.1", 0)) as upstream:
+        bundle = resources(f"http://127.0.0.1:{upstream.getsockname()[1]}")
+        bundle["services"][0]["proxy_protocol"] = "v1"
+        port = free_port()
+        started = gateway({"tls": {"http3": True, "listen": f"{listen}:{port}"}}, bundle)
+        until(lambda: "HTTP/3 listens" in started.log(), started.log)
+        client = Client(port, host="127.0.0.2", source="127.0.0.3")
+        source_port = client.socket.getsockname()[1]
+        client.ticket()
+        client.move("127.0.0.4")
+        client.send()
+        client.run(lambda: select.select([upstream], [], [], 0)[0])
+        with upstream.accept()[0] as connection, connection.makefile("rb") as received:
+            assert received.readline().decode() == f"PROXY TCP4 127.0.0.3 127.0.0.2 {source_port} {port}\r\n"
 
 
 def test_client_that_has_vanished_does_not_hold_a_shutdown(gateway, echo):

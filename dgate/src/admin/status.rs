@@ -30,6 +30,8 @@ pub(crate) struct Status {
     /// The last survey of a large configuration.
     pub(super) survey: Mutex<Option<Arc<Survey>>>,
     listeners: Mutex<Vec<(Role, String, bool)>>,
+    /// The addresses of the proxy that have HTTP/3.
+    http3: Vec<String>,
     history: OnceLock<Arc<History>>,
     pollers: Pollers,
 }
@@ -60,7 +62,10 @@ pub(crate) enum Role {
 impl Status {
     /// The status of a process with this proxy.
     pub(crate) fn of(server: &Server) -> Arc<Self> {
-        let status = Arc::new(Self::default());
+        let status = Arc::new(Self {
+            http3: server.with_http3().map(ToString::to_string).collect(),
+            ..Self::default()
+        });
         for (address, tls) in server.listeners() {
             status.add_listener(Role::Proxy, address, tls);
         }
@@ -77,6 +82,7 @@ impl Status {
         let describe = |(role, address, tls): &(Role, String, bool)| {
             let (one, two) = ("http/1.1", if *tls { "h2" } else { "h2c" });
             let (role, protocols) = match role {
+                Role::Proxy if self.http3.contains(address) => ("proxy", vec![one, two, "h3"]),
                 Role::Proxy => ("proxy", vec![one, two]),
                 Role::Admin => ("admin", vec![one]),
                 #[cfg(feature = "cli")]

@@ -44,7 +44,10 @@ impl Https {
     /// Notes a TLS listener, which may have HTTP/3.
     #[cfg(feature = "tls")]
     pub(super) fn add_listener(&self, http3: bool) {
-        self.http3.fetch_or(http3, Ordering::Relaxed);
+        if http3 {
+            self.http3.store(true, Ordering::Relaxed);
+            dgate_core::upstream::drop_alt_svc();
+        }
     }
 
     /// Whether the gateway has a TLS listener.

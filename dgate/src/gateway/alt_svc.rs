@@ -11,11 +11,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The header for the response of an exchange. `None` if its listener has no HTTP/3.
+/// The header for the response of an exchange.
 #[derive(Clone)]
-struct AltSvc(Option<HeaderValue>);
+struct AltSvc(HeaderValue);
 
-/// Prepares the header if the gateway has HTTP/3. Returns whether it has.
+/// Prepares the header if the listener has HTTP/3. Returns whether it has.
 #[inline]
 pub(super) fn prepare(
     https: &Https,
@@ -23,18 +23,17 @@ pub(super) fn prepare(
     ctx: &Exchange,
     host: Option<&HeaderValue>,
 ) -> bool {
-    let has_http3 = cfg!(feature = "http3") && https.http3.load(Relaxed);
-    if has_http3 {
-        keep(conn, ctx, host);
-    }
-    has_http3
+    cfg!(feature = "http3") && https.http3.load(Relaxed) && keep(conn, ctx, host)
 }
 
 #[inline(never)]
-fn keep(conn: Option<&Arc<ConnInfo>>, ctx: &Exchange, host: Option<&HeaderValue>) {
+fn keep(conn: Option<&Arc<ConnInfo>>, ctx: &Exchange, host: Option<&HeaderValue>) -> bool {
     let tls = conn.and_then(|conn| conn.tls.as_ref());
-    let value = tls.filter(|tls| tls.http3).and_then(|_| value_for(host));
+    let Some(value) = tls.filter(|tls| tls.http3).and_then(|_| value_for(host)) else {
+        return false;
+    };
     ctx.vars().insert(AltSvc(value));
+    true
 }
 
 fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
@@ -51,12 +50,12 @@ fn value_for(host: Option<&HeaderValue>) -> Option<HeaderValue> {
     })
 }
 
-/// Sets a prepared header. That of the upstream is removed, because it names the ports of the upstream.
+/// Sets a prepared header, unless a plugin, a module or a handler has set one. That of the upstream is already removed.
 pub(super) fn set(ctx: &Exchange, headers: &mut HeaderMap) {
-    match ctx.vars().remove() {
+    if let Some(AltSvc(value)) = ctx.vars().remove()
+        && !headers.contains_key(ALT_SVC)
+    {
         // This fails only if a handler has filled the map.
-        Some(AltSvc(Some(value))) => drop(headers.try_insert(ALT_SVC, value)),
-        Some(AltSvc(None)) => drop(headers.remove(ALT_SVC)),
-        None => (),
+        let _ = headers.try_insert(ALT_SVC, value);
     }
 }

@@ -196,9 +196,9 @@ impl ConnInfo {
 
     /// Sends a `103 Early Hints` response with these headers before the final response, if possible.
     ///
-    /// Returns `false` if that is not possible: over HTTP/2 and HTTP/3, where a connection has many requests, or after the response has
-    /// started. HTTP/1.0 clients do not support 1xx responses (RFC 9110 §15.2), so check the version of the request
-    /// first.
+    /// Returns `false` if that is not possible: over HTTP/2 and HTTP/3, where a connection has many requests, or after
+    /// the response has started. HTTP/1.0 clients do not support 1xx responses (RFC 9110 §15.2), so check the version
+    /// of the request first.
     pub fn early_hints(&self, headers: &HeaderMap) -> bool {
         self.state.interim(StatusCode::EARLY_HINTS, headers)
     }

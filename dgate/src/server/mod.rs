@@ -75,6 +75,9 @@ pub struct Server {
     /// Whether each of them has TLS.
     #[cfg(feature = "admin")]
     secure: Vec<bool>,
+    /// Whether each of them has HTTP/3.
+    #[cfg(feature = "admin")]
+    http3: Vec<bool>,
     /// The files of the unix sockets that this server has created.
     files: Vec<SocketFile>,
     workers: Vec<JoinHandle<()>>,
@@ -124,6 +127,13 @@ impl Listen {
     fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]
         return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+
+    fn has_http3(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return matches!(self.tls, Some(Tls::Domains { http3: true, .. }));
         #[cfg(not(feature = "tls"))]
         false
     }
@@ -191,6 +201,8 @@ impl Server {
         let wanted: Vec<_> = listen.iter().map(|one| one.address.socket_addr()).collect();
         #[cfg(feature = "admin")]
         let secure = listen.iter().map(Listen::has_tls).collect();
+        #[cfg(feature = "admin")]
+        let http3 = listen.iter().map(Listen::has_http3).collect();
         for one in listen {
             let only_v6 = beside_v4(one.address.socket_addr(), &wanted);
             let named = |error: io::Error| {
@@ -244,6 +256,8 @@ impl Server {
             bound: addresses,
             #[cfg(feature = "admin")]
             secure,
+            #[cfg(feature = "admin")]
+            http3,
             files,
             workers: threads,
             _watchdog: watchdog,
@@ -271,6 +285,13 @@ impl Server {
     #[cfg(feature = "admin")]
     pub(crate) fn listeners(&self) -> impl Iterator<Item = (&Address, bool)> {
         self.bound.iter().zip(self.secure.iter().copied())
+    }
+
+    /// Those of [`Self::bound`] that have HTTP/3.
+    #[cfg(feature = "admin")]
+    pub(crate) fn with_http3(&self) -> impl Iterator<Item = &Address> {
+        let all = self.bound.iter().zip(&self.http3);
+        all.filter_map(|(address, http3)| http3.then_some(address))
     }
 
     /// Number of open connections.

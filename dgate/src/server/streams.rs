@@ -16,7 +16,7 @@ const CRUMBS: usize = 16 * 1024;
 pub(super) const ARRIVAL: Duration = Duration::from_secs(3);
 
 /// The headers of HTTP/1.1 connections.
-pub(super) static HOP: [HeaderName; 6] = [
+static HOP: [HeaderName; 6] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -24,6 +24,12 @@ pub(super) static HOP: [HeaderName; 6] = [
     UPGRADE,
     TE,
 ];
+
+/// Whether a header or trailer makes a request malformed (RFC 9114 §4.2). h2 checks this itself.
+#[cfg(feature = "http3")]
+pub(super) fn is_forbidden((name, value): (&HeaderName, &HeaderValue)) -> bool {
+    HOP.contains(name) && (name != TE || value != "trailers")
+}
 
 /// Maximum size of a head, as the protocols count it: with 32 bytes for each line beside its text (RFC 9113 §6.5.2).
 pub(super) fn max_header_list(limits: &ConnLimits) -> usize {

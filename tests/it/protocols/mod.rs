@@ -7,4 +7,3 @@ mod grpc;
 mod http2;
 mod http3;
 mod proxy_protocol;
-mod quic;

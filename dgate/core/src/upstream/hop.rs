@@ -7,9 +7,20 @@ use crate::error::{Error, ErrorKind};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version, header};
 use smallvec::SmallVec;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub(super) const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 pub(super) const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
+
+static DROPS_ALT_SVC: AtomicBool = AtomicBool::new(false);
+
+/// Removes `Alt-Svc` from the responses of upstreams from now on, because this process announces its own ports.
+///
+/// It applies to the whole process, because clients also get responses from a cache, from the calls of modules, and
+/// from upstreams that a program has built itself.
+pub fn drop_alt_svc() {
+    DROPS_ALT_SVC.store(true, Relaxed);
+}
 
 /// The name of this gateway in `Via` and `CDN-Loop`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,6 +167,7 @@ pub(super) fn response(res: &mut Response, via: Option<&Via>) -> Result<bool, Er
             header::CONTENT_LENGTH if bodiless => drop.push(name.clone()),
             header::CONTENT_LENGTH => lengths += 1 + usize::from(value.as_bytes().contains(&b',')),
             header::TE => drop.push(name.clone()),
+            header::ALT_SVC if DROPS_ALT_SVC.load(Relaxed) => drop.push(name.clone()),
             header::LOCATION | header::CONTENT_LOCATION | header::REFRESH => has_urls = true,
             _ if *name == KEEP_ALIVE || *name == PROXY_CONNECTION => drop.push(name.clone()),
             _ => {}

@@ -40,6 +40,8 @@ pub use endpoint::{HoldCookies, Resolvers};
 pub use fetcher::Fetcher;
 #[doc(hidden)]
 pub use forward::CookieRules;
+#[doc(hidden)]
+pub use hop::drop_alt_svc;
 pub use hop::{Via, join_cookies};
 #[doc(hidden)]
 pub use srv::SrvRecord;

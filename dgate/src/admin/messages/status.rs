@@ -85,7 +85,7 @@ pub(crate) struct OpenListener {
     /// `HOST:PORT` or `unix:PATH`.
     pub(crate) address: String,
     pub(crate) tls: bool,
-    /// `http/1.1`, `h2` or `h2c`.
+    /// `http/1.1`, `h2`, `h2c` or `h3`.
     pub(crate) protocols: Vec<String>,
 }
 

@@ -6,6 +6,7 @@
 use super::frames::Violation;
 use super::transport::RequestHalf;
 use crate::server::conn::{LINGER, LINGER_PAUSE};
+use crate::server::streams::is_forbidden;
 use bytes::{Buf, Bytes};
 use dgate_core::BoxError;
 use h3::error::StreamError;
@@ -104,6 +105,9 @@ impl Content {
         match self.part {
             Part::Trailers => {
                 let trailers = ready!(self.stream.poll_recv_trailers(cx))?;
+                if trailers.iter().flatten().any(is_forbidden) {
+                    return malformed("a trailer is a header of HTTP/1.1 connections");
+                }
                 self.part = Part::End;
                 Poll::Ready(Ok(trailers.map(Frame::trailers)))
             }

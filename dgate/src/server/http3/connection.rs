@@ -185,6 +185,10 @@ impl<H: Handler> Connection<H> {
         let idle = self.note_idle();
         let stage = self.stage;
         match stage {
+            Stage::Serving if self.shared.is_used_up() => {
+                self.offer = None;
+                self.leave().await
+            }
             Stage::Serving => {
                 let Some(idle) = idle else {
                     self.offer = None;

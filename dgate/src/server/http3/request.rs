@@ -9,14 +9,14 @@ use super::transport::{ResponseHalf, Transport, code};
 use crate::server::handler::Handler;
 use crate::server::info::{ConnInfo, ConnLimits, InFlight};
 use crate::server::report::Reason;
-use crate::server::streams::{ARRIVAL, HOP, LOCAL_RESETS, settle};
+use crate::server::streams::{ARRIVAL, LOCAL_RESETS, is_forbidden, settle};
 use crate::server::upload::Upload;
 use crate::server::upload::feed::Reader;
 use bytes::Bytes;
 use dgate_core::exchange::EarlyHints;
 use h3::error::{Code, StreamError};
 use h3::server::RequestResolver;
-use http::header::{CONTENT_LENGTH, EXPECT, TE};
+use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use quinn::{StoppedError, VarInt};
@@ -30,6 +30,9 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// How many more requests a client may cancel before they start than it lets start. More of them are a flood.
 const CANCELLED: usize = 1024;
+/// After this number of broken streams, the client has to use a new connection. h3 and quinn keep some bytes until the
+/// connection ends, for each stream that has no head or that the gateway resets.
+const BROKEN: usize = 2048;
 /// How long a request that usually has no body waits for the end of its stream. Then it counts as one with a body.
 const LATE_END: Duration = Duration::from_secs(1);
 /// Maximum size of a DATA frame. Each is a copy, which waits until the client reads.
@@ -52,6 +55,8 @@ pub(super) struct Shared<H> {
     errors: AtomicUsize,
     /// See [`CANCELLED`].
     cancelled: AtomicUsize,
+    /// See [`BROKEN`].
+    broken: AtomicUsize,
 }
 
 /// Why a stream does not reach the handler.
@@ -143,6 +148,9 @@ pub(super) async fn serve<H: Handler>(
         }
         Err(cut) => {
             tracing::debug!(error = %cut, "an HTTP/3 response ended early");
+            if !matches!(cut, Cut::Cancelled) {
+                shared.broken.fetch_add(1, Relaxed);
+            }
             match cut {
                 Cut::Cancelled | Cut::Unread => reply.unfinished = Some(Code::H3_REQUEST_CANCELLED),
                 // A reset discards all unsent data, including the head.
@@ -168,7 +176,13 @@ impl<H> Shared<H> {
             delivering: AtomicU32::new(0),
             errors: AtomicUsize::new(0),
             cancelled: AtomicUsize::new(0),
+            broken: AtomicUsize::new(0),
         }
+    }
+
+    /// Whether the connection has had [`BROKEN`] streams.
+    pub(super) fn is_used_up(&self) -> bool {
+        self.broken.load(Relaxed) >= BROKEN
     }
 
     /// Reads the head, and finds out whether a body follows.
@@ -216,6 +230,7 @@ impl<H> Shared<H> {
         if self.quic.close_reason().is_some() {
             return;
         }
+        self.broken.fetch_add(1, Relaxed);
         let peer = self.info.peer;
         let (count, limit, what) = match refusal {
             Refusal::Cancelled => (&self.cancelled, CANCELLED, "too many cancelled requests"),
@@ -251,7 +266,7 @@ fn check(request: &mut Request<()>) -> Result<Option<u64>, &'static str> {
                 return Err("invalid Content-Length");
             }
             (length, lines) = (this, lines + 1);
-        } else if HOP.contains(name) && (name != TE || value != "trailers") {
+        } else if is_forbidden((name, value)) {
             return Err("the request has a header of HTTP/1.1 connections");
         }
     }

@@ -62,10 +62,11 @@ async fn a_broken_body_never_reaches_the_upstream_as_a_whole_one() {
     let edge = Edge::to(upstream.url());
     let (quic, _socket) = edge.dial().await;
     let (ab, four) = (frame(DATA, b"ab"), [("content-length", "4")]);
-    let cases: [(Fields<'_>, Vec<u8>); 5] = [
+    let cases: [(Fields<'_>, Vec<u8>); 6] = [
         (&four, Vec::new()),
         (&four, ab.repeat(2)),
         (&[], frame_header(DATA, 2)),
+        (&[], fields(&[("connection", "close")])),
         (&[], frame_header(HEADERS, 1 << 40)),
         (&[], frame(DATA, b"").repeat(2000)),
     ];

@@ -1,6 +1,7 @@
 //! Requests and connections that end early: cancels, failures, timeouts and shutdowns.
 
 use super::*;
+use futures_util::future::join_all;
 use tokio::sync::Notify;
 
 #[tokio::test]
@@ -113,4 +114,22 @@ async fn an_idle_connection_makes_room_in_a_full_gateway() {
     let other = dgate_tests::client::get(edge.process.addr(), "/").await;
     assert_eq!(other.status, 200);
     assert_eq!(closed(&client.quic).await, Code::H3_NO_ERROR);
+}
+
+#[tokio::test]
+async fn a_connection_with_many_broken_streams_ends_without_an_error() {
+    let upstream = TestUpstream::echo();
+    let edge = Edge::limited(upstream.url(), json!({"idle_timeout": "1h"}));
+    let (quic, _socket) = edge.dial().await;
+    // Requests that start keep the empty streams from being a flood. These need no upstream.
+    let starts = head("GET", &[("host", HOST), ("host", HOST)]);
+    let many = async |sent: &[u8]| join_all((0..512).map(|_| exchange(&quic, sent))).await;
+    for round in 0..4 {
+        if round > 1 {
+            assert_eq!(many(&starts).await, [End::Status(400); 512]);
+        }
+        let incomplete = End::Reset(Code::H3_REQUEST_INCOMPLETE);
+        assert_eq!(many(&[]).await, [incomplete; 512]);
+    }
+    assert_eq!(closed(&quic).await, Code::H3_NO_ERROR);
 }

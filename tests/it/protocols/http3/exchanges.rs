@@ -3,6 +3,7 @@
 use super::*;
 use crate::tls::client::Client as Https;
 use axum_core::body::Body;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Version;
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -114,6 +115,58 @@ async fn large_bodies_and_trailers_pass_both_ways() {
 }
 
 #[tokio::test]
+async fn grpc_and_grpc_web_calls_get_their_message_and_status() {
+    let upstream = TestUpstream::with(|request| async move {
+        let mut status = HeaderMap::new();
+        status.insert("grpc-status", 9.into());
+        let frames = [Frame::data(request.body), Frame::trailers(status)].map(Ok::<_, Infallible>);
+        let body = Body::new(StreamBody::new(futures_util::stream::iter(frames)));
+        let response = Response::builder().header("content-type", "application/grpc");
+        response.body(body).unwrap()
+    });
+    let mut resources = proxy_to(upstream.url());
+    resources["services"][0]["protocol"] = "h2c".into();
+    resources["services"][0]["grpc_web"] = true.into();
+    let edge = Edge::start(resources, json!({}));
+    let mut client = edge.client().await;
+    let message = b"\0\0\0\0\x04ping";
+    for format in ["", "-web", "-web-text"] {
+        let media_type = format!("application/grpc{format}");
+        let is_text = format == "-web-text";
+        let sent = match is_text {
+            true => BASE64_STANDARD.encode(message).into_bytes(),
+            false => message.to_vec(),
+        };
+        let length = sent.len().to_string();
+        let headers = [("content-type", &*media_type), ("content-length", &*length)];
+        let mut stream = client.open("POST", "/shop.Orders/List", &headers).await;
+        stream.send_data(sent.into()).await.unwrap();
+        stream.finish().await.unwrap();
+        let (head, mut body) = response(&mut stream).await.unwrap().into_parts();
+        assert_eq!(head.headers["content-type"], media_type);
+        if is_text {
+            // Each frame has its own padding.
+            let decode = |group| BASE64_STANDARD.decode(group).unwrap();
+            body = body.chunks(4).flat_map(decode).collect();
+        }
+        let rest = body.strip_prefix(message).unwrap();
+        match stream.recv_trailers().await.unwrap() {
+            Some(trailers) => {
+                assert!(format.is_empty() && rest.is_empty());
+                assert_eq!(trailers["grpc-status"], "9");
+            }
+            None => {
+                assert_eq!(rest[..5], [0x80, 0, 0, 0, rest.len() as u8 - 5]);
+                let status = String::from_utf8_lossy(&rest[5..]).replace(' ', "");
+                assert_eq!(status, "grpc-status:9\r\n");
+            }
+        }
+        let seen = upstream.requests().pop().unwrap();
+        assert_eq!(seen.header("content-type"), Some("application/grpc"));
+    }
+}
+
+#[tokio::test]
 async fn an_upload_goes_on_while_the_response_streams() {
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
@@ -158,7 +211,7 @@ async fn interim_responses_come_before_the_final_one() {
     let upstream = RawUpstream::start(|mut conn| async move {
         conn.read_head().await?;
         conn.read_exact(2).await?;
-        let hint = "HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n";
+        let hint = "HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\nAlt-Svc: clear\r\n\r\n";
         conn.write([hint, OK].concat()).await?;
         conn.hold().await
     });
@@ -172,6 +225,7 @@ async fn interim_responses_come_before_the_final_one() {
     let hint = soon(stream.recv_response()).await.unwrap();
     assert_eq!(hint.status(), 103);
     assert_eq!(hint.headers()["link"], "</a.css>");
+    assert!(!hint.headers().contains_key("alt-svc"));
     assert_eq!(response(&mut stream).await.unwrap().body(), b"ok");
 }
 
@@ -205,7 +259,13 @@ async fn alt_svc_names_the_port_of_host_unless_the_configuration_sets_it() {
         assert_eq!(headers.get_all("alt-svc").iter().count(), 1);
         headers["alt-svc"].to_str().unwrap().to_owned()
     };
-    let edge = Edge::to(upstream.url());
+    let mut resources = proxy_to(upstream.url());
+    let clear =
+        json!({"name": "response-transform", "config": {"add": {"headers": {"alt-svc": "clear"}}}});
+    let off = json!({"name": "off", "hosts": ["off.test"], "paths": ["/**"], "service": "svc", "plugins": [clear]});
+    resources["routes"].as_array_mut().unwrap().push(off);
+    let edge = Edge::start(resources, json!({}));
+    assert_eq!(offered(&edge, "off.test").await, "clear");
     for (host, port) in [
         (HOST, 443),
         ("shop.test:8443", 8443),

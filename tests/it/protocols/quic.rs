@@ -1,1 +1,0 @@
-//! QUIC connections.
