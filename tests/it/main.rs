@@ -37,6 +37,7 @@ mod login;
 mod logs;
 mod module_cli;
 mod modules;
+mod moving;
 mod on_call;
 mod parity;
 mod paths;

@@ -1,0 +1,1 @@
+//! `dgate import`, and old configuration files.

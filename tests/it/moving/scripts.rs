@@ -1,0 +1,1 @@
+//! `dgate-cli`, and old calls of the Admin API.
