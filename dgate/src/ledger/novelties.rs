@@ -1,8 +1,8 @@
 //! Finds what an earlier release cannot compile in a resource. A cluster accepts it only after all its nodes are upgraded.
 
 use crate::config::PluginUse;
-use crate::resource::Spec;
 use crate::resource::pattern::path_regex::has_regex;
+use crate::resource::{ModuleApi, Spec};
 use dgate_core::consumer::Credential;
 
 /// Whether a resource needs a release that knows the letter `h`.
@@ -39,8 +39,10 @@ pub(super) fn needs_routing(spec: &Spec) -> bool {
 
 /// Whether a resource needs a release that knows the letter `g`.
 pub(super) fn needs_protocols(spec: &Spec) -> bool {
-    if !matches!(spec, Spec::Service(_)) {
-        return false;
+    match spec {
+        Spec::Service(_) => {}
+        Spec::Module(module) => return module.api == ModuleApi::V1,
+        _ => return false,
     }
     let written = spec.to_json();
     [
@@ -88,6 +90,15 @@ mod tests {
             fields["urls"] = json!(["h2c://a"]);
             let spec = Spec::stored(Kind::Service, &Node::from_json(&fields)).unwrap();
             assert_eq!(needs_protocols(&spec), needs, "{fields}");
+        }
+    }
+
+    #[test]
+    fn old_modules_need_the_new_release() {
+        for (api, needs) in [("workers", false), ("v1", true)] {
+            let fields = json!({"name": "a", "source": "", "api": api});
+            let spec = Spec::stored(Kind::Module, &Node::from_json(&fields)).unwrap();
+            assert_eq!(needs_protocols(&spec), needs, "{api}");
         }
     }
 

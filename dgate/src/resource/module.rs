@@ -37,7 +37,8 @@ pub struct Module {
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(max = 100))]
     pub schedule: Vec<String>,
-    /// `workers` makes `fetch` the request handler, also if the module exports hooks. Default `auto`.
+    /// `workers` makes `fetch` the request handler, also if the module exports hooks. `v1` runs a source that was written
+    /// for DGate 1 or 2. Default `auto`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub api: ModuleApi,
     /// Limits for each call of a hook. Above a limit, the call fails with `module_limit`.
@@ -74,16 +75,18 @@ pub enum Language {
     JavaScript,
 }
 
-/// When the method `fetch` of a module's default export handles requests.
+/// The API for which a module is written.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ModuleApi {
-    /// If the module exports no hook.
+    /// Hooks. The method `fetch` of the default export handles requests if the module exports no hook.
     #[default]
     Auto,
-    /// Always.
+    /// The method `fetch` of the default export always handles requests.
     Workers,
+    /// The hooks and imports of DGate 1 and 2.
+    V1,
 }
 
 /// Limits for each call of a hook.

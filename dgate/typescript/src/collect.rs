@@ -32,6 +32,7 @@ pub(crate) fn collect(
             exports: Vec::new(),
             default_export: None,
             dynamic_imports: Vec::new(),
+            functions: Vec::new(),
         },
         constants: constants(module),
         seen: HashMap::new(),

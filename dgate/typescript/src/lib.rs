@@ -20,7 +20,8 @@
 //!
 //! The files, in the order of their use: `nesting` (required stack size), `parse`, `legality` (unsupported syntax that
 //! swc accepts), `scope` (redeclarations), `accessor` (compiles `accessor` fields), `namespaces` (connects merged
-//! namespaces), `collect` (imports and exports), `names` (shortens bundles), and `emit` (code and source map).
+//! namespaces), `collect` (imports and exports), `outline` (top-level functions), `names` (shortens bundles), and `emit`
+//! (code and source map).
 
 mod accessor;
 mod collect;
@@ -31,6 +32,7 @@ mod module;
 mod names;
 mod namespaces;
 mod nesting;
+mod outline;
 mod parse;
 mod pipeline;
 mod position;
@@ -43,6 +45,8 @@ pub use module::{
     DefaultExport, DynamicImport, Export, ExportFrom, Import, ImportKind, Imported, ImportedName,
     Property, Transpiled,
 };
+#[doc(hidden)]
+pub use outline::Outline;
 pub use position::Position;
 pub use source_map::SourceMap;
 

@@ -19,6 +19,9 @@ pub struct Transpiled {
     pub default_export: Option<DefaultExport>,
     /// Every `import(…)` expression.
     pub dynamic_imports: Vec<DynamicImport>,
+    /// The functions at the top level. Empty for a bundle.
+    #[doc(hidden)]
+    pub functions: Vec<crate::Outline>,
 }
 
 impl Transpiled {

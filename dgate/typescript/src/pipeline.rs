@@ -14,7 +14,7 @@ use crate::diagnostic::{Fault, place_all};
 use crate::position::Lines;
 use crate::{
     Diagnostic, Language, Transpiled, accessor, collect, emit, is_bundle, legality, names,
-    namespaces, parse, scope,
+    namespaces, outline, parse, scope,
 };
 
 pub(crate) fn run(
@@ -77,6 +77,9 @@ fn compile(
     }
     // Before the hygiene pass, which renames bindings and loses the information about undeclared names.
     let mut transpiled = collect::collect(module_of(&program)?, unresolved, lines)?;
+    if !is_bundle(source) {
+        transpiled.functions = outline::outline(module_of(&program)?, lines);
+    }
 
     if !typed && !accessors {
         transpiled.code = match is_bundle(source) {

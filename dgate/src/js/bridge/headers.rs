@@ -138,6 +138,17 @@ fn list<'js>(ctx: Ctx<'js>, headers: Class<'js, Headers>) -> Result<Vec<Vec<Valu
     Ok(pairs)
 }
 
+/// The separate values of a header.
+pub(crate) fn values<'js>(
+    ctx: Ctx<'js>,
+    headers: Class<'js, Headers>,
+    name: Value<'js>,
+) -> Result<Vec<String>> {
+    let name = header_name(&ctx, &name)?;
+    let headers = headers.try_borrow()?;
+    Ok(headers.map.get_all(name).iter().map(decode).collect())
+}
+
 fn joined<'js>(ctx: &Ctx<'js>, map: &HeaderMap, name: &HeaderName) -> Result<Value<'js>> {
     let mut values = map.get_all(name).iter();
     let Some(first) = values.next() else {

@@ -10,7 +10,7 @@ mod contents;
 pub(super) mod context;
 pub(super) mod env;
 pub(super) mod framing;
-mod headers;
+pub(super) mod headers;
 mod idle;
 pub(super) mod incoming;
 mod json;

@@ -17,6 +17,7 @@ mod node;
 mod secrets;
 mod state;
 mod table;
+pub(super) mod v1;
 mod web;
 pub(super) mod workers;
 
@@ -63,6 +64,11 @@ fn importable(name: &str, test: bool) -> Option<&'static Builtin> {
 /// The exports of a built-in module. `None` if a user module, or a test if `test` is set, may not import this name.
 pub(super) fn exports(name: &str, test: bool) -> Option<&'static BTreeSet<String>> {
     importable(name, test).map(compiled::exports)
+}
+
+/// The exports of the module that replaces this import for `api: v1`.
+pub(super) fn old_exports(name: &str) -> Option<&'static BTreeSet<String>> {
+    find(v1::import(name)?).map(compiled::exports)
 }
 
 /// Whether there is a built-in module with this name.

@@ -5,8 +5,9 @@ use crate::js::engine::operation::Outcome;
 use crate::js::engine::store::{Document, Query, StoreError, check_id, read_increment};
 use crate::js::engine::text::{JsonText, Text};
 use crate::js::engine::vm::vm;
+use futures_util::FutureExt;
 use rquickjs::function::{Func, Opt};
-use rquickjs::{Ctx, Object, Promise, Result, Value};
+use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -28,6 +29,11 @@ pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 /// Installs `keys` for the collections of `env`.
 pub(super) fn install_keys<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("keys", Func::from(keys))
+}
+
+/// Installs `document` for modules of DGate 2, which do not wait for a read.
+pub(super) fn install_document<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("document", Func::from(get_now))
 }
 
 /// A collection that the module may access.
@@ -125,6 +131,24 @@ fn get(ctx: Ctx<'_>, Text(name): Text, Text(id): Text, consistent: bool) -> Resu
         let found = state.get(&at.namespace, &at.collection, &id).await?;
         Ok(found.map_or(Outcome::Null, |d| json_outcome(&shown(&d))))
     })
+}
+
+/// The data of a document. The stores of the gateway read without waiting.
+fn get_now(ctx: Ctx<'_>, Text(name): Text, Text(id): Text) -> Result<Option<String>> {
+    let call = vm(&ctx)?.call(&ctx, "getDocument")?;
+    let read = async {
+        let at = Reach::of(&call, &name)?.readable(&call).await?;
+        let state = &call.module.services.state;
+        state.get(&at.namespace, &at.collection, &id).await
+    };
+    let message = match read.now_or_never() {
+        Some(Ok(found)) => return Ok(found.map(|document| document.data)),
+        // DGate 2 had no declared collections.
+        Some(Err(error)) if error.code == "not_found" => return Ok(None),
+        Some(Err(error)) => error.message,
+        None => "the store cannot read without waiting: use `dgate/state`".to_owned(),
+    };
+    Err(Exception::throw_message(&ctx, &message))
 }
 
 fn put<'js>(

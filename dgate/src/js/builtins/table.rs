@@ -2,7 +2,9 @@
 //! and the modules of Node. Names that start with `dgate:` are internal.
 
 use super::builtin::Builtin;
-use super::{cache, caches, crypto, fetch, host, html, intl, node, secrets, state, web, workers};
+use super::{
+    cache, caches, crypto, fetch, host, html, intl, node, secrets, state, v1, web, workers,
+};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -48,6 +50,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
         html::PARTS,
         intl::PARTS,
         node::PARTS,
+        v1::PARTS,
         web::PARTS,
         workers::PARTS,
     ];

@@ -9,6 +9,9 @@ use dgate_typescript::{DefaultExport, ExportFrom, Import, ImportKind, Imported, 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+/// The end of each message about an old module without the field.
+pub(super) const HINT: &str = "set `api: v1` if the module was written for DGate 1 or 2";
+
 pub(super) fn specifiers(out: &Transpiled) -> impl Iterator<Item = &str> {
     let dynamic = out
         .dynamic_imports
@@ -20,10 +23,10 @@ pub(super) fn specifiers(out: &Transpiled) -> impl Iterator<Item = &str> {
         .chain(dynamic)
 }
 
-type All = BTreeMap<String, Arc<Prepared>>;
+pub(super) type All = BTreeMap<String, Arc<Prepared>>;
 
 /// The module that a specifier refers to.
-fn found<'a>(specifier: &str, all: &'a All) -> Option<&'a Arc<Prepared>> {
+pub(super) fn found<'a>(specifier: &str, all: &'a All) -> Option<&'a Arc<Prepared>> {
     let exists = |key: &str| key.strip_prefix("./").is_some_and(|n| all.contains_key(n));
     let key = sibling(specifier, exists)?;
     all.get(key.strip_prefix("./")?)
@@ -33,7 +36,8 @@ fn found<'a>(specifier: &str, all: &'a All) -> Option<&'a Arc<Prepared>> {
 pub(super) fn check_imports(one: &Prepared, all: &All, test: bool, faults: &mut Vec<Fault>) {
     for import in &one.out.imports {
         let specifier = import.specifier.as_str();
-        let exported = match builtins::exports(specifier, test) {
+        let old = one.is_old().then(|| builtins::old_exports(specifier));
+        let exported = match old.flatten().or_else(|| builtins::exports(specifier, test)) {
             Some(names) => Some(names.clone()),
             None => found(specifier, all).map(|to| exported_names(to, all, &mut BTreeSet::new())),
         };
@@ -62,7 +66,10 @@ fn missing_names(
                 false => names.join(", "),
             };
             let from = &import.specifier;
-            let detail = format!("`{from}` does not export `{wanted}`: it exports {names}");
+            let detail = match builtins::old_exports(from).is_some_and(|old| old.contains(wanted)) {
+                true => format!("`{from}` does not export `{wanted}`: {HINT}"),
+                false => format!("`{from}` does not export `{wanted}`: it exports {names}"),
+            };
             faults.push(one.fault(name.position, detail));
         }
     }
@@ -80,6 +87,9 @@ fn not_found(specifier: &str, all: &All) -> String {
                 format!(": did you mean `./{known}`?")
             });
             format!("module `{name}` not found in this namespace{near}")
+        }
+        None if builtins::v1::import(specifier).is_some() => {
+            format!("unknown import `{specifier}`: {HINT}")
         }
         None if specifier == builtins::TEST => {
             "`dgate/test` is for tests: files *.test.ts that `dgate module test` runs".to_owned()

@@ -8,6 +8,7 @@ mod bytecode;
 pub(super) mod files;
 mod handlers;
 mod imports;
+mod old;
 mod top_level;
 
 use crate::js::engine::code::{Code, HOOKS, Hook, sibling};
@@ -19,7 +20,7 @@ use crate::js::engine::store::{SecretStore, StateStore};
 use crate::js::engine::trace::{Maps, SourceFile};
 use crate::js::hooks::{Inner, JsModule};
 use crate::js::invocation::group::Group;
-use crate::resource::{Isolation, Language, Module};
+use crate::resource::{Isolation, Language, Module, ModuleApi};
 use bytecode::{bytecode, loading_failed};
 use dgate_typescript::{Diagnostic, Position, Transpiled, transpile};
 use futures_util::FutureExt;
@@ -180,6 +181,7 @@ impl Engine {
         }
         for one in prepared.values() {
             misspelt(one, &[], &mut warnings);
+            old::suggest(one, &mut warnings);
         }
         for (name, module) in &modules {
             let exports = module.0.group.exports().get(module.0.meta.index);
@@ -272,6 +274,7 @@ impl Engine {
                 exports: hooks,
                 handler,
                 scheduled: exports.scheduled,
+                is_old: one.is_old(),
                 isolation,
             };
             Ok((module.name.clone(), Arc::new(JsModule(Arc::new(inner)))))
@@ -299,6 +302,7 @@ impl Modules {
     pub(crate) fn hook_hint(&self, name: &str) -> String {
         let mut near = Vec::new();
         if let Some(one) = self.0.prepared.get(name) {
+            old::suggest(one, &mut near);
             misspelt(one, &["fetch"], &mut near);
         }
         match near.into_iter().next() {
@@ -421,7 +425,7 @@ fn prepare(
     {
         return Ok(known.clone());
     }
-    let out = transpile(&module.name, &module.source, language(module)).map_err(|found| {
+    let mut out = transpile(&module.name, &module.source, language(module)).map_err(|found| {
         let fault = |d: Diagnostic| Fault::new(&module.name, Some((d.line, d.column)), d.message);
         found.into_iter().map(fault).collect::<Vec<_>>()
     })?;
@@ -434,6 +438,9 @@ fn prepare(
         let position = (before.matches('\n').count() as u32 + 1, column as u32 + 1);
         let detail = "the source contains a NUL character: remove it, or write `\\0` in a string";
         return Err(vec![Fault::new(&module.name, Some(position), detail)]);
+    }
+    if module.api == ModuleApi::V1 {
+        old::rewrite(&mut out);
     }
     Ok(Arc::new(Prepared {
         module: module.clone(),

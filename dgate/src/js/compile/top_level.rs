@@ -25,6 +25,7 @@ pub(super) fn of(members: &[Arc<Prepared>]) -> Vec<TopLevel> {
             },
             is_script: one.out.exports.is_empty(),
             wants_process: !one.env.values.is_empty() || names_process(&one.out.code),
+            old: one.is_old().then(|| super::old::describe(one, members)),
         }
     };
     members.iter().map(top_level).collect()

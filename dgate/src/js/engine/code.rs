@@ -37,6 +37,18 @@ pub(crate) struct TopLevel {
     pub(crate) is_script: bool,
     /// Whether it has `env`, or uses the name `process` in its code.
     pub(crate) wants_process: bool,
+    /// Set for `api: v1`.
+    pub(crate) old: Option<OldCode>,
+}
+
+/// What the adapter knows about the code of a module with `api: v1`.
+#[derive(Clone, Copy)]
+pub(crate) struct OldCode {
+    /// Whether it has calls in the style of version 1.
+    pub(crate) is_first: bool,
+    /// Whether its modifiers may read these bodies without waiting.
+    pub(crate) reads_request: bool,
+    pub(crate) reads_response: bool,
 }
 
 impl TopLevel {

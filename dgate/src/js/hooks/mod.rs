@@ -37,6 +37,8 @@ pub(super) struct Inner {
     /// The function that is its request handler, if it has one.
     pub(super) handler: Hook,
     pub(super) scheduled: bool,
+    /// Whether it has `api: v1`.
+    pub(super) is_old: bool,
     pub(super) isolation: Isolation,
 }
 
@@ -186,6 +188,10 @@ impl Hooks for JsModule {
         'c: 'f,
         Self: 'f,
     {
+        // DGate 1 and 2 called the handler only on routes without a service.
+        if self.0.is_old && ctx.route().is_some_and(|route| route.service.is_some()) {
+            return Box::pin(async move { Ok(next.run(req).await?) });
+        }
         self.handle(ctx, req, Some(next))
     }
 

@@ -20,6 +20,12 @@ pub(super) fn set_imports(runtime: &Runtime, code: &Arc<Code>) {
         if known.modules.contains_key(name) {
             return Some(name.to_owned());
         }
+        let mut modules = known.names.iter().zip(&*known.top_level);
+        if let Some(old) = builtins::v1::import(name)
+            && modules.any(|(name, one)| one.old.is_some() && name == base)
+        {
+            return Some(old.to_owned());
+        }
         let is_test = known.test.as_deref() == Some(base);
         let builtin = builtins::resolve(ctx, base, name, is_test).map(str::to_owned);
         builtin.or_else(|| sibling(name, |name| known.modules.contains_key(name)))
@@ -68,9 +74,12 @@ pub(super) fn load<'js>(
         workers::expose_env(ctx)?;
     }
     let mut hooks: Vec<HookFunctions> = Vec::with_capacity(code.names.len());
-    for name in &code.names {
+    for (name, top_level) in code.names.iter().zip(&*code.top_level) {
         let promise = Module::import(ctx, name.as_str())?;
-        let exports: Object = finished(ctx, &promise)?.get()?;
+        let mut exports: Object = finished(ctx, &promise)?.get()?;
+        if let Some(old) = top_level.old {
+            exports = builtins::v1::adapt(ctx, exports, old)?;
+        }
         hooks.push(functions(&exports)?);
         vm.exports.borrow_mut().push(exports);
     }

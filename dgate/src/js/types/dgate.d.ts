@@ -376,6 +376,10 @@ declare module "dgate/crypto" {
   export function createHmac(algorithm: HashAlgorithm, key: string | BufferSource): Hash;
   /** Random bytes for keys and nonces. @param size at most 65536 */
   export function randomBytes(size: number): Uint8Array;
+  /** A random integer from `min`, by default 0, to below `max`. */
+  export function randomInt(max: number): number;
+  export function randomInt(min: number, max: number): number;
+  export function randomUUID(): string;
   /** Compares in constant time. Throws a RangeError if the lengths differ. */
   export function timingSafeEqual(a: BufferSource, b: BufferSource): boolean;
 }

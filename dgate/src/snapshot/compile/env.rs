@@ -66,7 +66,10 @@ impl Run<'_> {
         let own = |_: &String| None;
         let listed = route.modules.iter().zip(modules);
         listed
-            .map(|(name, shared)| own(name).unwrap_or_else(|| shared.clone()))
+            .map(|(name, shared)| {
+                let runs = shared.points() != dgate_core::hook::HookSet::NONE;
+                own(name).filter(|_| runs).unwrap_or_else(|| shared.clone())
+            })
             .collect()
     }
 }

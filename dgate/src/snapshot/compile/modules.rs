@@ -45,6 +45,18 @@ impl Hookless {
     }
 }
 
+/// Takes the place of a listed module that runs only through an import. Routes compare their modules by address.
+#[cfg(feature = "js")]
+static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::LazyLock::new(|| {
+    struct Imported;
+    impl Hooks for Imported {
+        fn points(&self) -> HookSet {
+            HookSet::NONE
+        }
+    }
+    Arc::new(Imported)
+});
+
 /// The modules of a namespace with the resources from which they were compiled.
 #[derive(Clone)]
 pub(super) struct KeptModules {
@@ -292,6 +304,11 @@ impl Run<'_> {
                         pointer,
                     });
                 }
+                #[cfg(feature = "js")]
+                let hooks = match modules.compiled.runs_through_import(name, &spec.modules) {
+                    true => &*IMPORTED,
+                    false => hooks,
+                };
                 found.push(hooks.clone());
             }
         }

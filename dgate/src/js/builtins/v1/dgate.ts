@@ -1,0 +1,28 @@
+// `dgate` of version 1.
+import { sleep as wait } from "dgate";
+
+const UNITS: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1e3, m: 6e4, h: 36e5 };
+
+/** Takes seconds, or a duration such as `1m30s`. */
+export function sleep(time: number | string): Promise<void> {
+  if (typeof time === "number") return wait(time * 1000);
+  let total = 0;
+  const rest = String(time).replace(/(\d*\.?\d+)(ns|us|µs|ms|s|m|h)/g, (_, count, unit) => {
+    total += count * UNITS[unit];
+    return "";
+  });
+  if (rest !== "" && rest !== "0")
+    throw new TypeError(`invalid duration "${time}": use seconds, or a text like "30ms"`);
+  return wait(total);
+}
+export { sleep as asyncSleep };
+
+export async function retry<T>(attempts: number, work: (attempt: number) => T): Promise<T | undefined> {
+  let result: T | undefined;
+  for (let attempt = 0; attempt < attempts && !result; attempt++) result = await work(attempt);
+  return result;
+}
+
+export function fail(message: string): never {
+  throw new Error(message);
+}

@@ -1,0 +1,59 @@
+//! The adapter for modules with `api: v1`, which were written for DGate 1 or 2. `hooks.ts` makes today's hooks from the
+//! old ones, and the files that [`IMPORTS`] lists replace `dgate/*`.
+
+use super::builtin::Builtin;
+use super::state;
+use crate::js::bridge::headers;
+use crate::js::engine::code::OldCode;
+use rquickjs::function::Func;
+use rquickjs::{Ctx, Function, Object, Result, Value};
+
+/// The export in which a module offers the hooks that it only declares.
+pub(crate) const DECLARED: &str = "__dgateHooks";
+
+#[rustfmt::skip]
+pub(super) const PARTS: &[Builtin] = &[
+    part!("v1/hooks").natives(&[state::install_document]),
+    part!("v1/fields").natives(&[install]),
+    part!("v1/messages"),
+    part!("v1/crypto"),
+    part!("v1/dgate"),
+    part!("v1/http"),
+    part!("v1/state"),
+    part!("v1/storage"),
+];
+
+const IMPORTS: [(&str, &str); 5] = [
+    ("dgate", "dgate:v1/dgate"),
+    ("dgate/crypto", "dgate:v1/crypto"),
+    ("dgate/http", "dgate:v1/http"),
+    ("dgate/state", "dgate:v1/state"),
+    ("dgate/storage", "dgate:v1/storage"),
+];
+
+fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("values", Func::from(headers::values))
+}
+
+/// The built-in module that an old module gets for this import, if it is not today's.
+pub(crate) fn import(specifier: &str) -> Option<&'static str> {
+    let found = IMPORTS.iter().find(|(old, _)| *old == specifier);
+    found.map(|(_, name)| *name)
+}
+
+/// The exports of an old module, with hooks for today's API.
+pub(crate) fn adapt<'js>(
+    ctx: &Ctx<'js>,
+    exports: Object<'js>,
+    old: OldCode,
+) -> Result<Object<'js>> {
+    let declared: Value = exports.get(DECLARED)?;
+    let adapt: Function = super::load(ctx, "dgate:v1/hooks")?.get("adapt")?;
+    adapt.call((
+        exports,
+        declared,
+        old.is_first,
+        old.reads_request,
+        old.reads_response,
+    ))
+}

@@ -1,0 +1,9 @@
+// `dgate/storage` of version 1: the values of `dgate/cache`, without promises.
+import native from "dgate:native";
+
+export const getCache = (key: string): unknown => JSON.parse(native.cacheGet(String(key)) ?? "null");
+
+export function setCache(key: string, value: unknown, options?: { ttl?: number }): void {
+  const ttl = options?.ttl ? `${Math.ceil(options.ttl * 1000)}ms` : undefined;
+  native.cacheSet(String(key), JSON.stringify(value) ?? "null", ttl);
+}

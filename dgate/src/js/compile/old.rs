@@ -1,0 +1,116 @@
+//! Modules that were written for DGate 1 or 2: prepares those with `api: v1` for the adapter in `builtins/v1`, and warns
+//! about the others.
+
+use super::imports::{All, HINT, found, specifiers};
+use super::{Fault, Modules, Prepared};
+use crate::js::builtins::v1::DECLARED;
+use crate::js::engine::code::{HOOKS, Hook, OldCode};
+use crate::resource::ModuleApi;
+use dgate_typescript::{DefaultExport, Transpiled};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The functions of `ctx` in version 1. The first three give a warning in modules without the field.
+const CALLS: [&str; 6] = [
+    "request",
+    "response",
+    "upstream",
+    "route",
+    "service",
+    "namespace",
+];
+
+fn hook_names() -> impl Iterator<Item = &'static str> {
+    HOOKS.into_iter().flatten().copied()
+}
+
+impl Prepared {
+    pub(super) fn is_old(&self) -> bool {
+        self.module.api == ModuleApi::V1
+    }
+}
+
+/// Exports the hooks that a module only declares, and imports modules by their names in lower case. All positions stay.
+pub(super) fn rewrite(out: &mut Transpiled) {
+    for import in &mut out.imports {
+        let (written, lower) = (&import.specifier, import.specifier.to_ascii_lowercase());
+        if written.starts_with("./") && *written != lower {
+            for quote in ['"', '\''] {
+                let quoted = |name: &str| format!("{quote}{name}{quote}");
+                out.code = out.code.replace(&quoted(written), &quoted(&lower));
+            }
+            import.specifier = lower;
+        }
+    }
+    let imported = || out.imports.iter().flat_map(|import| &import.names);
+    let hooks: Vec<_> = hook_names()
+        .filter(|hook| imported().all(|name| name.local != *hook))
+        .map(|hook| format!("{hook}: typeof {hook} === 'function' && {hook}"))
+        .collect();
+    out.code += &format!("\n;export const {DECLARED} = {{ {} }};", hooks.join(", "));
+}
+
+/// A hook can pass `ctx` to any module of its group, so the words of all count.
+pub(super) fn describe(one: &Prepared, members: &[Arc<Prepared>]) -> OldCode {
+    let has = |word: &str| members.iter().any(|member| member.out.code.contains(word));
+    let mut functions = one.out.functions.iter();
+    let modifier = functions.find(|function| function.name == Hook::ResponseModifier.name());
+    let used = modifier.and_then(|modifier| modifier.second.as_ref());
+    OldCode {
+        is_first: CALLS
+            .iter()
+            .any(|name| has(&format!(".{name}()")) || has(&format!(" {name}()."))),
+        reads_request: ["body", "readBody", "readJson"].into_iter().any(has),
+        reads_response: has("body")
+            && used.is_none_or(|used| used.iter().any(|name| name == "body")),
+    }
+}
+
+/// Warns about hooks that are not exported, and about the first old call in each hook.
+pub(super) fn suggest(one: &Prepared, warnings: &mut Vec<Fault>) {
+    if one.is_old() {
+        return;
+    }
+    let is_method = |name: &str| match &one.out.default_export {
+        Some(DefaultExport::Object { properties, .. }) => properties.iter().any(|p| p.name == name),
+        _ => false,
+    };
+    for function in &one.out.functions {
+        let name = function.name.as_str();
+        if hook_names().all(|hook| hook != name) {
+            continue;
+        }
+        if !function.is_used && one.out.export(name).is_none() && !is_method(name) {
+            let detail = format!("the hook `{name}` is never called: add `export`, or {HINT}");
+            warnings.push(one.fault(function.position, detail));
+        }
+        let mut calls = function.calls.iter();
+        if let Some((call, at)) = calls.find(|(call, _)| CALLS[..3].contains(&call.as_str())) {
+            warnings.push(one.fault(*at, format!("`ctx.{call}` is not a function: {HINT}")));
+        }
+    }
+}
+
+/// Whether a module imports another one, directly or through others.
+fn reaches(from: &Prepared, to: &str, all: &All) -> bool {
+    let (mut waiting, mut seen) = (vec![from], BTreeSet::new());
+    while let Some(one) = waiting.pop() {
+        let imported = specifiers(&one.out).filter_map(|specifier| found(specifier, all));
+        let new = imported.filter(|next| seen.insert(next.module.name.as_str()));
+        waiting.extend(new.map(Arc::as_ref));
+    }
+    seen.contains(to)
+}
+
+impl Modules {
+    /// Whether an old module runs only through the import of another old one in this list. Modules that import each other
+    /// all run.
+    pub(crate) fn runs_through_import(&self, name: &str, listed: &[String]) -> bool {
+        let all = &self.0.prepared;
+        let old = |name: &str| all.get(name).filter(|one| one.is_old());
+        old(name).is_some_and(|own| {
+            let mut others = listed.iter().filter_map(|other| old(other));
+            others.any(|other| reaches(other, name, all) && !reaches(own, &other.module.name, all))
+        })
+    }
+}

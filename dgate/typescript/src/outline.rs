@@ -1,0 +1,120 @@
+//! Describes the functions at the top level of a module: whether they are used, and what they do with their arguments.
+
+use std::collections::HashMap;
+
+use swc_core::ecma::ast::*;
+use swc_core::ecma::visit::{Visit, VisitWith};
+
+use crate::namespaces::declaration;
+use crate::parse::range;
+use crate::position::{Lines, Position};
+
+/// A function at the top level.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Outline {
+    pub name: String,
+    pub position: Position,
+    /// Whether it is exported, or other code refers to it.
+    pub is_used: bool,
+    /// The methods of its first argument that it calls.
+    pub calls: Vec<(String, Position)>,
+    /// The properties of its second argument that it uses. `None` if it may use any.
+    pub second: Option<Vec<String>>,
+}
+
+pub(crate) fn outline(module: &Module, lines: &Lines<'_>) -> Vec<Outline> {
+    let mut uses = Uses::default();
+    module.visit_with(&mut uses);
+    let mut found = Vec::new();
+    let mut add = |name: &Ident, is_exported: bool, parameters: Vec<&Pat>| {
+        let of = |pattern: &Pat| uses.0.get(&pattern.as_ident()?.to_id());
+        let members = parameters.first().and_then(|first| of(first));
+        let members = members.iter().flat_map(|first| &first.members);
+        let calls = members.filter(|member| member.is_called);
+        let second = match parameters.get(1) {
+            Some(second) => of(second)
+                .filter(|second| second.count == second.members.len() + 1)
+                .map(|second| second.members.iter().map(|m| m.name.clone()).collect()),
+            None => parameters.iter().all(|one| !one.is_rest()).then(Vec::new),
+        };
+        found.push(Outline {
+            name: name.sym.to_string(),
+            position: lines.position(range(name).0),
+            is_used: is_exported || uses.0.get(&name.to_id()).is_some_and(|own| own.count > 1),
+            calls: calls
+                .map(|member| (member.name.clone(), lines.position(member.offset)))
+                .collect(),
+            second,
+        });
+    };
+    fn patterns(function: &Function) -> Vec<&Pat> {
+        function.params.iter().map(|one| &one.pat).collect()
+    }
+    for (declared, is_exported) in module.body.iter().filter_map(declaration) {
+        if let Decl::Fn(one) = declared {
+            add(&one.ident, is_exported, patterns(&one.function));
+        }
+        for one in declared.as_var().iter().flat_map(|var| &var.decls) {
+            match (&one.name, one.init.as_deref().map(Expr::unwrap_parens)) {
+                (Pat::Ident(name), Some(Expr::Arrow(arrow))) => {
+                    add(&name.id, is_exported, arrow.params.iter().collect());
+                }
+                (Pat::Ident(name), Some(Expr::Fn(value))) => {
+                    add(&name.id, is_exported, patterns(&value.function));
+                }
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+#[derive(Default)]
+struct Uses(HashMap<Id, Use>);
+
+#[derive(Default)]
+struct Use {
+    /// How often the name occurs, with its declaration.
+    count: usize,
+    members: Vec<Member>,
+}
+
+struct Member {
+    name: String,
+    offset: u32,
+    is_called: bool,
+}
+
+impl Uses {
+    fn member(&mut self, member: &MemberExpr, is_called: bool) {
+        if let (Expr::Ident(object), MemberProp::Ident(name)) =
+            (member.obj.unwrap_parens(), &member.prop)
+        {
+            let members = &mut self.0.entry(object.to_id()).or_default().members;
+            members.push(Member {
+                name: name.sym.to_string(),
+                offset: range(object).0,
+                is_called,
+            });
+        }
+        member.visit_children_with(self);
+    }
+}
+
+impl Visit for Uses {
+    fn visit_ident(&mut self, name: &Ident) {
+        self.0.entry(name.to_id()).or_default().count += 1;
+    }
+
+    fn visit_member_expr(&mut self, member: &MemberExpr) {
+        self.member(member, false);
+    }
+
+    fn visit_callee(&mut self, callee: &Callee) {
+        match callee.as_expr().and_then(|callee| callee.as_member()) {
+            Some(member) => self.member(member, true),
+            None => callee.visit_children_with(self),
+        }
+    }
+}
