@@ -8,6 +8,7 @@ use super::problem::Refusal;
 use super::query::Flags;
 use super::{API, Shared, access, audit, endpoints};
 use crate::config::AdminConfig;
+use crate::resource::Kind;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse, Response};
@@ -41,8 +42,18 @@ pub(super) fn router(shared: Shared) -> Router {
             serve(shared, peer, Rules { access, ..rules }, handler, req)
         }
     };
-    let wrong_method: Handler = |_, _, _| {
-        let detail = "the endpoint does not support this method";
+    let wrong_method: Handler = |_, req, _| {
+        let mut detail = "the endpoint does not support this method".to_owned();
+        // DGate 1 wrote to the path of the list, with the name in the body.
+        let below = req.uri().path().strip_prefix(API);
+        if let Some(kind) = below.and_then(|below| Kind::parse(below.strip_prefix('/')?)) {
+            let key = match kind {
+                Kind::Namespace => "NAME",
+                Kind::Document => "NAMESPACE/COLLECTION/ID",
+                _ => "NAMESPACE/NAME",
+            };
+            detail += &format!(": send PUT, PATCH or DELETE to {API}/{kind}/{key}");
+        }
         let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", detail);
         Box::pin(async { Err(refusal) })
     };

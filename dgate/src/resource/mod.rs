@@ -19,6 +19,7 @@ mod module;
 mod module_use;
 mod namespace;
 mod net;
+mod old_fields;
 pub mod pattern;
 pub(crate) mod rollout;
 mod route;
@@ -260,6 +261,7 @@ impl Spec {
             Ok((spec, found)) if found.is_empty() => return Ok(spec),
             Ok((_, found)) | Err(found) => found,
         };
+        old_fields::explain(kind, prefix, &mut errors);
         errors.extend(check::texts(kind, node, prefix));
         Err(errors)
     }

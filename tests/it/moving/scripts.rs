@@ -1,1 +1,278 @@
-//! `dgate-cli`, and old calls of the Admin API.
+//! `dgate-cli`, and the errors of the Admin API for calls of DGate 1 and 2.
+
+use dgate_tests::client::ask;
+use dgate_tests::process::{Done, Place, Process, binary};
+use serde_json::{Value, json};
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+/// A directory in which commands are those of `dgate-cli` for this gateway.
+struct Script(Place);
+
+impl Script {
+    fn new(gateway: &Process) -> Self {
+        let place = Place::new();
+        let link = place.path().join("dgate-cli");
+        std::os::unix::fs::symlink(binary(), &link).unwrap();
+        let admin = format!("http://{}", gateway.admin_addr());
+        let place = place.program(link.to_str().unwrap());
+        Self(place.variable("DGATE_ADMIN_API", &admin))
+    }
+
+    fn run(&self, line: &str) -> Done {
+        self.0.run(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Runs a command that must succeed and print JSON or nothing.
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        let done = self.run(line);
+        assert_eq!(done.code, Some(0), "{line}: {done:?}");
+        match done.stdout.is_empty() {
+            true => Value::Null,
+            false => serde_json::from_str(&done.stdout).unwrap(),
+        }
+    }
+
+    /// The values of one field in a list.
+    #[track_caller]
+    fn column(&self, line: &str, field: &str) -> Value {
+        let items = self.json(line);
+        let items = items.as_array().unwrap().iter();
+        items.map(|item| item[field].clone()).collect()
+    }
+}
+
+#[test]
+fn fields_of_both_versions_arrive_as_they_were_meant() {
+    let gateway = Process::start(json!({}));
+    let script = Script::new(&gateway);
+    script.0.write("a.ts", "const requestHandler = () => {};");
+    let service = "svc mk name=s urls=http://127.0.0.1:9";
+    let route = "rt mk name=r service=s methods=GET";
+    let document = "doc mk collection=c id=A/b";
+    for (start, fields, pointer, wanted) in [
+        ("-Vf ns create", "name=Shop", "/name", json!("shop")),
+        (
+            "--follow=true --verbose ns mk",
+            "name=7",
+            "/name",
+            json!("7"),
+        ),
+        (
+            "-o json col mk",
+            "name=c namespace=",
+            "/namespace",
+            json!("default"),
+        ),
+        (
+            "dom mk",
+            "name=d patterns=a.test priority=5",
+            "/priority",
+            json!(5),
+        ),
+        (service, "retries=3", "/retry/attempts", json!(3)),
+        (
+            service,
+            "requestTimeout:=2000000000",
+            "/timeouts/request",
+            json!("2s"),
+        ),
+        (
+            service,
+            "request_timeout_ms=2000",
+            "/timeouts/request",
+            json!("2000ms"),
+        ),
+        (
+            service,
+            "tags=a=b,c:=d,e@=f",
+            "/tags",
+            json!(["a=b", "c:=d", "e@=f"]),
+        ),
+        (route, r#"paths:=["/:id"]"#, "/paths", json!(["/{id}"])),
+        (route, "paths=/a/*", "/paths", json!(["/a/**"])),
+        (route, r#"paths=["/a/*"]"#, "/paths", json!(["/a/*"])),
+        (
+            route,
+            "paths=/a/{n:[0-9]{1,3}},/b",
+            "/paths",
+            json!(["/a/{n:[0-9]{1,3}}", "/b"]),
+        ),
+        (route, "paths=/a stripPath=true", "/strip_path", json!(true)),
+        ("mod mk", "name=m payload@=a.ts", "/api", json!("v1")),
+        (
+            "mod mk",
+            "name=m payload=Ly8g\nYQ==",
+            "/source",
+            json!("// a"),
+        ),
+        (document, "data=@ann", "/data", json!("@ann")),
+        (document, "data=a,b", "/data", json!("a,b")),
+        (
+            document,
+            r#"data={"Up_Per":"${X}"}"#,
+            "/data",
+            json!({"Up_Per": "${X}"}),
+        ),
+        (document, "data:=1", "/id", json!("A/b")),
+        ("sec mk", "name=k data=1234", "/name", json!("k")),
+    ] {
+        let stored = script.json(&format!("{start} {fields}"));
+        assert_eq!(stored.pointer(pointer), Some(&wanted), "{fields}: {stored}");
+    }
+    assert!(
+        !script
+            .run("sec mk name=k data=hidden")
+            .stdout
+            .contains("hidden")
+    );
+    assert_eq!(script.json("ns get SHOP")["name"], "shop");
+    assert_eq!(script.json("svc ls -n shop"), json!([]));
+    script.json("svc mk name=s namespace=shop urls=http://127.0.0.1:9");
+    let unreachable = script.run("rt mk name=r namespace=shop service=s paths=/");
+    assert!(unreachable.stderr.contains("has no domain"));
+    assert_eq!(script.json("doc get A/b -c c")["data"], 1);
+    script.json("doc mk collection=c id=other data:=2");
+    script.json("doc rm --all collection=c");
+    assert_eq!(script.json("doc ls collection=c"), json!([]));
+    assert!(script.run("--version").stdout.starts_with("dgate-cli "));
+}
+
+#[test]
+fn a_split_route_is_replaced_and_deleted_as_one() {
+    let gateway = Process::start(json!({}));
+    let script = Script::new(&gateway);
+    script.json("svc mk name=s urls=http://127.0.0.1:9");
+    script.json("rt mk name=r-2 service=s paths=/other");
+    let split = "rt mk name=r service=s paths=/a/*,/b/c/* stripPath:=true";
+    for (line, count) in [
+        (split, 3),
+        ("rt mk name=r service=s paths=/a/*,/b/c/*", 2),
+        (split, 3),
+        ("rt mk name=r service=s paths=/d", 2),
+        (split, 3),
+        ("rt rm name=r", 1),
+    ] {
+        script.json(line);
+        let names = script.column("rt ls", "name");
+        assert_eq!(names.as_array().unwrap().len(), count, "{line}: {names}");
+    }
+    assert_eq!(script.column("rt ls", "paths"), json!([["/other"]]));
+}
+
+#[test]
+fn every_failure_has_an_exit_code_and_a_reason() {
+    let service = json!({"name": "s", "urls": ["http://127.0.0.1:9"]});
+    let gateway = Process::start(json!({"resources": {"services": [service]}}));
+    let script = Script::new(&gateway);
+    for (line, code, says) in [
+        ("teapot create name=x", 2, "teapot"),
+        ("svc update name=x", 2, "update"),
+        ("svc", 2, "ACTION"),
+        ("ns rm", 2, "`name`: is missing"),
+        ("svc rm name=a/s", 2, "not a valid name"),
+        ("svc rm name=s namspace=shop", 2, "namspace"),
+        ("svc rm --all", 2, "only `document delete`"),
+        ("doc rm --all", 2, "`collection`: is missing"),
+        ("sec mk name=k data=two hidden", 2, "field 3"),
+        ("svc mk name=x urls:=[", 2, "not JSON"),
+        ("mod mk name=x payload@=none.ts", 2, "none.ts"),
+        ("mod mk name=x payload=!", 78, "source"),
+        ("sec mk name=k data=", 2, "`data`"),
+        ("svc mk name=x urlz=http://127.0.0.1:9", 78, "field `urlz`"),
+        ("rt mk name=x paths=/ service=none", 78, "does not exist"),
+        ("svc get name=x", 1, "does not exist"),
+        ("svc rm x", 1, "does not exist"),
+        ("-a ops svc ls", 2, "no password"),
+    ] {
+        let done = script.run(line);
+        let is_clean = done.stdout.is_empty() && !done.stderr.contains("hidden");
+        assert!(is_clean && done.stderr.contains(says), "{line}: {done:?}");
+        assert_eq!(done.code, Some(code), "{line}: {done:?}");
+    }
+    assert_eq!(script.column("svc ls", "name"), json!(["s"]));
+}
+
+#[test]
+fn credentials_come_from_the_option_the_variable_or_stdin() {
+    let hash = "$2b$04$c29JfNO.uuoAWwOZZyApIeqql9v134SvPEsrFYxYL3epULv.tZtqS";
+    let users = json!([{"username": "ops", "password_hash": hash}]);
+    let gateway = Process::start(json!({"admin": {"auth": {"type": "basic", "users": users}}}));
+    let script = Script::new(&gateway);
+    assert_eq!(script.run("svc ls").code, Some(1));
+    script.json("-a ops:correct:horse svc ls");
+    let mut child = Command::new(script.0.path().join("dgate-cli"))
+        .args(["--admin", &gateway.admin_addr().to_string()])
+        .args(["--auth", "ops", "svc", "ls"])
+        .env_clear()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    writeln!(child.stdin.take().unwrap(), "correct:horse").unwrap();
+    assert!(child.wait().unwrap().success());
+    Script(script.0.variable("DGATE_ADMIN_AUTH", "ops:correct:horse")).json("svc ls");
+}
+
+#[tokio::test]
+async fn old_calls_are_refused_and_name_the_new_ones() {
+    let gateway = Process::start(json!({}));
+    for (call, body, status, says) in [
+        ("PUT /service", "{}", 405, "/api/v1/service/NAMESPACE/NAME"),
+        ("DELETE /namespace", "{}", 405, "/api/v1/namespace/NAME"),
+        (
+            "DELETE /document",
+            "",
+            405,
+            "/api/v1/document/NAMESPACE/COLLECTION/ID",
+        ),
+        (
+            "PUT /collection/default/c/a",
+            "{}",
+            404,
+            "/document/NAMESPACE/COLLECTION/ID",
+        ),
+        (
+            "PUT /service/default/s",
+            r#"{"retries":3}"#,
+            422,
+            "retry.attempts",
+        ),
+        (
+            "PUT /service/default/s",
+            r#"{"request_timeout_ms":3}"#,
+            422,
+            "timeouts.request",
+        ),
+        (
+            "PUT /service/default/s",
+            r#"{"tls":{"retries":3}}"#,
+            422,
+            "expected one of",
+        ),
+        (
+            "PUT /route/default/r",
+            r#"{"stripPath":true}"#,
+            422,
+            "strip_path",
+        ),
+        ("PUT /module/default/m", r#"{"payload":""}"#, 422, "api: v1"),
+        (
+            "POST /apply",
+            r#"{"services":[{"http2Only":true}]}"#,
+            422,
+            "`protocol`: `http2`",
+        ),
+    ] {
+        let (call, length) = (call.replace(" /", " /api/v1/"), body.len());
+        let request = format!(
+            "{call} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+        );
+        let reply = ask(gateway.admin_addr(), request).await;
+        assert!(
+            reply.status == status && reply.text().contains(says),
+            "{call}: {reply:?}"
+        );
+    }
+}

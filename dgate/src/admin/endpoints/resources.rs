@@ -45,6 +45,10 @@ fn key(path: &[(String, String)]) -> Result<Key, Refusal> {
         (Kind::Document, [namespace, collection, id]) => {
             return document_key(namespace, collection, id);
         }
+        // DGate 2 had its documents there.
+        (Kind::Collection, [_, _, _]) => {
+            format!("the path has too many segments for a collection: {DOCUMENT_ADDRESS}")
+        }
         (kind, [_, _, _]) => format!("the path has too many segments for a {kind}"),
         (Kind::Document, _) => DOCUMENT_ADDRESS.to_owned(),
         (Kind::Namespace, [name]) => return Ok(Key::namespace(name)),

@@ -117,7 +117,7 @@ fn meant(text: &str, field: Option<&Value>, schema: &Value) -> Value {
 }
 
 /// Splits a list at its commas, except at those in the braces and brackets of a path's regular expression.
-fn items_of(list: &str) -> impl Iterator<Item = &str> {
+pub(super) fn items_of(list: &str) -> impl Iterator<Item = &str> {
     let (is_paths, mut depth) = (
         list.starts_with(['/', '~']) && list.split(',').any(has_regex),
         0,

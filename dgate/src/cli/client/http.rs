@@ -59,7 +59,7 @@ pub(in crate::cli) struct Connection {
         allow_hyphen_values = true,
         value_parser = Words
     )]
-    auth: Option<String>,
+    pub(super) auth: Option<String>,
     /// Key or token for the Admin API
     #[arg(
         long,
@@ -143,13 +143,7 @@ impl Connection {
             .timeout_connect(Some(CONNECT.min(limit)))
             .timeout_recv_response(Some(limit));
         if base.starts_with("https:") {
-            let roots = roots(self.ca_cert.as_deref())?;
-            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-            let tls = TlsConfig::builder()
-                .root_certs(roots)
-                .disable_verification(!verifies)
-                .unversioned_rustls_crypto_provider(provider);
-            config = config.tls_config(tls.build());
+            config = config.tls_config(tls(self.ca_cert.as_deref(), verifies)?);
         }
         Ok(Api {
             agent: config.build().new_agent(),
@@ -232,6 +226,16 @@ fn base(admin: &str) -> Result<String, Failure> {
         format_args!("not the address of an Admin API: {reason}"),
         "such as http://127.0.0.1:9080, with --admin or DGATE_ADMIN_API; credentials go into --auth or --key",
     ))
+}
+
+/// The settings for HTTPS.
+pub(in crate::cli) fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = TlsConfig::builder()
+        .root_certs(roots(ca_cert)?)
+        .disable_verification(!verifies)
+        .unversioned_rustls_crypto_provider(provider);
+    Ok(tls.build())
 }
 
 /// The root certificates for verifying servers.

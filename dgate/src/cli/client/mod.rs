@@ -21,6 +21,7 @@ mod kinds;
 mod line;
 mod logs;
 mod next;
+pub(super) mod old_command;
 mod older;
 mod output;
 mod parts;
@@ -44,7 +45,9 @@ mod written;
 
 pub(super) use failure::Failure;
 pub(super) use http::Connection;
+pub(super) use http::tls;
 pub(super) use output::Form;
+pub(super) use output::harmless;
 use trial::Trial;
 pub(super) use verdict::Verdict;
 

@@ -168,7 +168,7 @@ impl Paint {
 }
 
 /// Converts foreign text to one line without terminal control characters.
-pub(super) fn harmless(text: &str) -> String {
+pub(in crate::cli) fn harmless(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
         match c {

@@ -1,0 +1,315 @@
+//! `dgate-cli`: the command line of DGate 1 and 2, which the binary takes when it is called by that name. The fields are
+//! translated as in `dgate import`.
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{ArgAction, Parser};
+use http::StatusCode;
+use serde_json::{Map, Value, json};
+
+use super::failure::Failure;
+use super::http::Api;
+use super::resources::{pages, shows_what_there_is};
+use super::target::{KindParser, Target};
+use super::{Client, fields, next, written};
+use crate::admin::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
+use crate::admin::messages::{ApplyQuery, DeleteQuery, ListQuery};
+use crate::cli::translate::Notes;
+use crate::cli::translate::old::{self, Origin};
+use crate::config::text::read_argument;
+use crate::resource::Kind;
+
+const NAME: &str = "dgate-cli";
+const FORMS: &str = "fields are name=text, name:=json or name@=file";
+const UNCHANGED: &str = "nothing was changed";
+
+/// Fields whose text is a list with commas.
+const LISTS: [&str; 6] = ["urls", "paths", "methods", "modules", "patterns", "tags"];
+
+/// Fields that stay text, even if it looks like a number.
+const TEXTS: [&str; 5] = ["name", "namespace", "collection", "id", "service"];
+
+/// The command line of DGate 1 and 2, for existing scripts. New ones use `dgate`.
+///
+/// For example: dgate-cli service create name=api urls=http://127.0.0.1:9000 retries:=3
+#[derive(Parser)]
+#[command(name = NAME, version, disable_version_flag = true, max_term_width = 100)]
+#[command(arg_required_else_help = true, args_override_self = true)]
+#[command(mut_arg("auth", |auth| auth.short('a')))]
+struct OldCommand {
+    /// Kind of resource: namespace, domain, service, route, module, collection, document or secret (ns dom svc rt mod col doc sec)
+    #[arg(value_parser = KindParser, hide_possible_values = true)]
+    kind: Kind,
+    /// What to do; short: mk, rm, ls
+    action: Action,
+    /// name=text, name:=json or name@=file; `get` and `delete` also take the name alone
+    #[arg(value_name = "FIELD=VALUE")]
+    words: Vec<String>,
+    /// The same as namespace=NAME
+    #[arg(short, long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// The same as collection=NAME
+    #[arg(short, long, value_name = "NAME")]
+    collection: Option<String>,
+    /// Delete all documents of the collection
+    #[arg(long)]
+    all: bool,
+    /// Also delete the contents of a namespace, or the documents of a collection
+    #[arg(long)]
+    cascade: bool,
+    /// Has no effect, because every node of a cluster accepts changes
+    #[arg(short = 'f', long = "follow", value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    _follow: Option<Option<bool>>,
+    /// Has no effect
+    #[arg(short = 'V', long = "verbose")]
+    _verbose: bool,
+    /// Print the version
+    #[arg(short = 'v', long = "version", action = ArgAction::Version)]
+    _version: Option<bool>,
+    #[command(flatten)]
+    client: Client,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Action {
+    #[value(alias = "mk")]
+    Create,
+    #[value(alias = "rm")]
+    Delete,
+    #[value(alias = "ls")]
+    List,
+    Get,
+}
+
+/// Runs the old command line. `None` if the program has another name.
+pub(in crate::cli) fn run() -> Option<ExitCode> {
+    let program = std::env::args_os().next()?;
+    (Path::new(&program).file_name()? == NAME).then(|| match OldCommand::parse().run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.report(),
+    })
+}
+
+impl OldCommand {
+    fn run(mut self) -> Result<(), Failure> {
+        let (given, origin) = self.fields()?;
+        let (kind, action) = (self.kind, self.action);
+        if self.all && (kind, action) != (Kind::Document, Action::Delete) {
+            let cause = "only `document delete` has this option";
+            return Err(Failure::usage("--all", cause, UNCHANGED));
+        }
+        let mut key = match kind {
+            Kind::Namespace => vec!["name"],
+            Kind::Document => vec!["namespace", "collection", "id"],
+            _ => vec!["namespace", "name"],
+        };
+        if action == Action::List || self.all {
+            key.pop();
+        }
+        // A misspelt `namespace` would select the resource in `default`.
+        let other = given.keys().find(|name| !key.contains(&name.as_str()));
+        if let Some(name) = other.filter(|_| action != Action::Create) {
+            let hint = format!("this command takes the fields [{}]", key.join(", "));
+            return Err(Failure::usage(format!("field `{name}`"), "unknown", &hint));
+        }
+        let key = key.iter().map(|name| segment(&given, name));
+        let key = key.collect::<Result<Vec<_>, _>>()?;
+        self.ask_for_password()?;
+        let api = self.client.connection.open()?;
+        let target = |key: &[String]| Target::parse(kind, &key.join("/"));
+        let list = || {
+            let is_limited = given.contains_key("namespace") || kind == Kind::Document;
+            let query = ListQuery {
+                namespace: key.first().filter(|_| is_limited).cloned(),
+                collection: key.get(1).cloned(),
+                ..ListQuery::default()
+            };
+            let line = LIST_RESOURCES.line(&[kind.singular()], &query);
+            pages(&api, &line, None, &format!("list {kind}"))
+        };
+        let result = match action {
+            Action::List => list()?.into(),
+            Action::Get => get(&api, &target(&key)?)?,
+            Action::Create => create(&api, &target(&key)?, &given.clone().into(), origin)?,
+            Action::Delete if self.all => {
+                return list()?.iter().try_for_each(|document| {
+                    let id = document["id"].as_str().unwrap_or_default().to_owned();
+                    delete(&api, &target(&[&key[..], &[id]].concat())?, false)
+                });
+            }
+            Action::Delete => {
+                delete(&api, &target(&key)?, self.cascade)?;
+                return delete_parts(&api, &target(&key)?, 2).map(drop);
+            }
+        };
+        let (output, json) = (&self.client.output, |value: &Value| format!("{value:#}\n"));
+        Ok(match action {
+            Action::Create => output.done(&result, json),
+            _ => output.show(&result, json),
+        }?)
+    }
+
+    /// The fields of all arguments. Only version 2 had underscores in names, JSON lists after a plain `=`, and `/:name`.
+    fn fields(&self) -> Result<(Map<String, Value>, Origin), Failure> {
+        let (mut given, mut origin) = (Map::new(), Origin::One);
+        let options = [
+            ("namespace", &self.namespace),
+            ("collection", &self.collection),
+        ];
+        for (name, value) in options {
+            given.extend(value.iter().map(|value| (name.to_owned(), json!(value))));
+        }
+        let key = if self.kind == Kind::Document {
+            "id"
+        } else {
+            "name"
+        };
+        for (at, word) in self.words.iter().enumerate() {
+            let (name, text) = match word.split_once('=') {
+                Some(pair) => pair,
+                None if self.action != Action::Create && !given.contains_key(key) => (key, &**word),
+                // The word may be a part of a secret, so the message has only its position.
+                None => {
+                    return Err(Failure::usage(
+                        format!("field {}", at + 1),
+                        "`=` is missing",
+                        FORMS,
+                    ));
+                }
+            };
+            let is_json_list = LISTS.contains(&name) && text.starts_with('[');
+            let has_parameter = name.starts_with("paths") && text.contains("/:");
+            if name.contains('_') || is_json_list || has_parameter {
+                origin = Origin::Two;
+            }
+            let (name, value) = field(self.kind, name, text)
+                .map_err(|cause| Failure::usage(format!("field `{name}`"), cause, FORMS))?;
+            given.insert(name.to_owned(), value);
+        }
+        given.retain(|name, value| name != "namespace" || *value != "");
+        Ok((given, origin))
+    }
+
+    /// Completes `--auth USER` from the terminal, or from the first line of stdin.
+    fn ask_for_password(&mut self) -> Result<(), Failure> {
+        let auth = self.client.connection.auth.as_mut();
+        let Some(user) = auth.filter(|auth| !auth.is_empty() && !auth.contains(':')) else {
+            return Ok(());
+        };
+        let password = match std::io::stdin().is_terminal() {
+            true => rpassword::prompt_password(format!("password for {user}: ")).ok(),
+            false => std::io::stdin().lines().next().and_then(Result::ok),
+        };
+        let hint = "use --auth USER:PASSWORD, or write the password to stdin";
+        let password = password.ok_or_else(|| Failure::usage("--auth", "no password", hint))?;
+        *user = format!("{user}:{password}");
+        Ok(())
+    }
+}
+
+/// Reads a field from the texts before and after its first `=`.
+fn field<'a>(kind: Kind, name: &'a str, text: &str) -> Result<(&'a str, Value), String> {
+    if let Some(name) = name.strip_suffix('@') {
+        let content = read_argument(text).map_err(|error| format!("{text}: {error}"))?;
+        let name = if name == "payload" {
+            "payloadRaw"
+        } else {
+            name
+        };
+        return Ok((name, content.into()));
+    }
+    let json = serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"));
+    let value = match name.strip_suffix(':') {
+        Some(name) => return Ok((name, json?)),
+        None if LISTS.contains(&name) && text.starts_with('[') => json?,
+        None if LISTS.contains(&name) => {
+            let items = fields::items_of(text).map(str::trim);
+            items.filter(|item| !item.is_empty()).collect()
+        }
+        None if TEXTS.contains(&name) || kind == Kind::Secret => text.into(),
+        None => json.unwrap_or_else(|_| text.into()),
+    };
+    Ok((name, value))
+}
+
+/// The value of a field that is a part of the key.
+fn segment(given: &Map<String, Value>, name: &str) -> Result<String, Failure> {
+    let cause = match given.get(name).map(Value::as_str) {
+        None if name == "namespace" => return Ok("default".to_owned()),
+        None | Some(Some("")) => "is missing",
+        Some(Some(id)) if name == "id" => return Ok(id.to_owned()),
+        Some(Some(text)) if !text.contains('/') => return Ok(old::name(text)),
+        Some(_) => "is not a valid name",
+    };
+    let hint = format!("write {name}=NAME");
+    Err(Failure::usage(format!("field `{name}`"), cause, &hint))
+}
+
+fn get(api: &Api, target: &Target) -> Result<Value, Failure> {
+    let answer = api.call(&target.get(), None)?;
+    answer.or_fail(&format!("get {target}"), &shows_what_there_is(target.kind))
+}
+
+/// Creates or replaces a resource, and returns it as it is stored.
+fn create(api: &Api, target: &Target, given: &Value, origin: Origin) -> Result<Value, Failure> {
+    let (what, mut notes) = (format!("create {target}"), Notes::default());
+    // The gateway would keep the stored value.
+    if target.kind == Kind::Secret && (given["data"].is_null() || given["data"] == "") {
+        return Err(Failure::usage(
+            what,
+            "`data` is missing or empty",
+            UNCHANGED,
+        ));
+    }
+    let parts = old::resource(target.kind.singular(), given, origin, &mut notes);
+    let parts = parts.map_err(|cause| Failure::invalid(&what, vec![format!("  {cause}")]))?;
+    if !notes.unknown.is_empty() {
+        let names = notes.unknown.iter().filter_map(|at| at.rsplit(": ").next());
+        let lines = names.map(|name| format!("  unknown field `{name}`"));
+        let hint = "dgate-cli has the fields of DGate 1 and 2; `dgate put` has today's";
+        return Err(Failure::invalid(&what, lines.collect()).also(hint));
+    }
+    notes.print();
+    let body = json!({target.kind.plural(): parts});
+    let send = || api.call(&APPLY.with(&ApplyQuery::default()), Some(&body));
+    let mut answer = send()?;
+    // Parts of the previous route may still have paths of the new one.
+    let is_taken = answer.status == StatusCode::CONFLICT;
+    if (is_taken || answer.is_success()) && delete_parts(api, target, parts.len() + 1)? && is_taken
+    {
+        answer = send()?;
+    }
+    let answer = answer.json();
+    written::warn(&answer.map_err(|problem| problem.of(&what, UNCHANGED, |e| format!("  {e}")))?);
+    if target.kind == Kind::Route {
+        next::after_route(api, &target.namespace());
+    }
+    get(api, target)
+}
+
+fn delete(api: &Api, target: &Target, cascade: bool) -> Result<(), Failure> {
+    let query = DeleteQuery {
+        cascade,
+        ..DeleteQuery::default()
+    };
+    let answer = api.call(&target.line(&DELETE_RESOURCE, &query), None)?;
+    let hint = shows_what_there_is(target.kind);
+    answer.or_fail(&format!("delete {target}"), &hint).map(drop)
+}
+
+/// Deletes the routes that an old route was split into, from the number `first` on. Returns whether there were any.
+fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failure> {
+    let mut number = first;
+    while let (Kind::Route, [namespace, name]) = (target.kind, &target.segments()[..]) {
+        let key = format!("{namespace}/{}", old::part_name(name, number));
+        let part = Target::parse(Kind::Route, &key)?;
+        if api.call(&part.get(), None)?.status == StatusCode::NOT_FOUND {
+            break;
+        }
+        delete(api, &part, false)?;
+        number += 1;
+    }
+    Ok(number > first)
+}

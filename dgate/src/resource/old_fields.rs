@@ -1,0 +1,36 @@
+//! The fields of DGate 1 and 2 that have another name today. They stay invalid, and their errors name the new field.
+
+use super::Kind;
+use crate::input::{Diagnostic, join};
+
+/// The old name in lower case, without underscores and without the unit `ms` of version 2, and what replaces it.
+const FIELDS: [(Kind, &str, &str); 10] = [
+    (Kind::Service, "retries", "`retry.attempts`"),
+    (Kind::Service, "retrytimeout", "`retry.backoff.base`"),
+    (Kind::Service, "connecttimeout", "`timeouts.connect`"),
+    (Kind::Service, "requesttimeout", "`timeouts.request`"),
+    (Kind::Service, "tlsskipverify", "`tls.skip_verify`"),
+    (Kind::Service, "http2only", "`protocol`: `http2` or `h2c`"),
+    (Kind::Module, "payload", SOURCE),
+    (Kind::Module, "payloadraw", SOURCE),
+    (Kind::Module, "payloadfile", SOURCE),
+    (Kind::Module, "moduletype", "`type`"),
+];
+
+const SOURCE: &str = "`source` with plain text, and `api: v1` for a module of those versions";
+
+/// Rewrites the errors about old fields of the resource at `prefix`.
+pub(super) fn explain(kind: Kind, prefix: &str, errors: &mut [Diagnostic]) {
+    for error in errors {
+        let rest = error.detail.strip_prefix("unknown field `");
+        let Some((name, _)) = rest.and_then(|rest| rest.split_once('`')) else {
+            continue;
+        };
+        let plain = name.to_lowercase().replace('_', "");
+        let plain = plain.strip_suffix("ms").unwrap_or(&plain);
+        let found = FIELDS.iter().find(|row| (row.0, row.1) == (kind, plain));
+        if let Some((_, _, new)) = found.filter(|_| error.pointer == join(prefix, name)) {
+            error.detail = format!("unknown field `{name}` (DGate 1 and 2): use {new}");
+        }
+    }
+}
