@@ -7,6 +7,7 @@ mod client;
 #[cfg(feature = "js")]
 mod dev;
 mod healthcheck;
+mod import;
 #[cfg(feature = "js")]
 mod module;
 mod output_form;
@@ -15,15 +16,16 @@ mod schema;
 mod serve;
 #[cfg(feature = "sled")]
 mod storage;
+mod translate;
 mod words;
 
-use crate::config::{ConfigError, Environment, LogFormat, Preview};
+use crate::config::{self, ConfigError, Environment, LogFormat, Preview};
 use crate::gateway::StartError;
 use crate::start::{Builder, in_thread, logging};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
 use serde_json::json;
 use std::io::{ErrorKind, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -62,6 +64,12 @@ enum Command {
     ///
     /// Prints every error as `file:line:column: message`. The exit code is 78 if there are errors, and otherwise 0.
     Check(check::Check),
+    /// Translate a configuration of DGate 1 or 2, or read one that is running
+    ///
+    /// For a file, it prints a configuration: dgate import config.dgate.yaml > dgate.yaml. For the URL of an Admin API, it
+    /// prints a bundle for `dgate apply`, and sends only GET. Whatever is left out is listed on stderr, settings that
+    /// restrict access first.
+    Import(import::Import),
     /// Print the JSON Schema of a bundle or of the configuration file, for editors
     ///
     /// For example: dgate schema > bundle.schema.json. A YAML file then starts with the comment
@@ -163,6 +171,9 @@ pub fn run() -> ExitCode {
 }
 
 fn run_with(program: Builder) -> ExitCode {
+    if let Some(code) = client::old_command::run() {
+        return code;
+    }
     let arguments = Cli::command().try_get_matches();
     let arguments = arguments.unwrap_or_else(|error| output_form::exit(&error));
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.exit());
@@ -173,6 +184,7 @@ fn run_with(program: Builder) -> ExitCode {
             domain,
             upstream,
         }) => {
+            let has_routes = demo || upstream.is_some();
             let program = match upstream {
                 Some(upstream) => program.site(domain, upstream),
                 None => program,
@@ -181,6 +193,20 @@ fn run_with(program: Builder) -> ExitCode {
             let format = settings.log_format();
             for warning in settings.misspelt_variables() {
                 warn(format, &warning);
+            }
+            let found = config::find(
+                file.config.as_deref(),
+                &Environment::of_process(),
+                Path::new(""),
+            );
+            if let Some(unread) = config::unread_old_file().filter(|_| found.is_none()) {
+                let is_set = ["/resources", "/storage"]
+                    .iter()
+                    .any(|at| settings.get(at).is_some());
+                if !(has_routes || is_set || Path::new(".dgate").exists()) {
+                    return refused_as_old(format, &unread);
+                }
+                warn(format, &unread);
             }
             drop(settings);
             let served = tokio::runtime::Builder::new_current_thread()
@@ -192,6 +218,7 @@ fn run_with(program: Builder) -> ExitCode {
         Command::Reload(reload) => reload.run(),
         Command::Schema(schema) => schema.run(&program),
         Command::Check(check) => check.run(&program),
+        Command::Import(import) => import.run(&program),
         #[cfg(feature = "js")]
         Command::Module { command } => command.run(&program),
         #[cfg(feature = "js")]
@@ -226,6 +253,13 @@ fn refused(error: &StartError) -> ExitCode {
 /// Like [`refused`], for a gateway whose log has this format.
 fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
     match error {
+        StartError::Config(ConfigError::Invalid { problems, .. })
+            if problems
+                .iter()
+                .any(|p| p.diagnostic.detail == config::OLD_FILE) =>
+        {
+            refused_as_old(format, &error.to_string())
+        }
         StartError::Config(config) => {
             let hint = match config {
                 ConfigError::Read { .. } => {
@@ -269,6 +303,15 @@ fn refused_in(format: LogFormat, error: &StartError) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Reports a file of DGate 1 or 2 in one line.
+fn refused_as_old(format: LogFormat, message: &str) -> ExitCode {
+    match is_structured(format) {
+        true => logging::fatal(format, message, None),
+        false => complain(message, None),
+    }
+    ExitCode::from(INVALID)
 }
 
 fn is_structured(format: LogFormat) -> bool {

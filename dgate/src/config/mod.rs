@@ -42,6 +42,7 @@ mod log;
 #[cfg(feature = "cli")]
 mod misspelt;
 mod numbers;
+mod old;
 mod overrides;
 #[cfg(feature = "cli")]
 mod preview;
@@ -85,6 +86,8 @@ pub use load::{
 pub(crate) use load::{bytes_of, resolve, tree_of};
 pub use log::{LogConfig, LogFormat, LogLevel};
 use numbers::Variables;
+#[cfg(feature = "cli")]
+pub(crate) use old::{OLD_FILE, is_old, unread_old_file};
 #[cfg(feature = "cli")]
 pub(crate) use preview::Preview;
 pub use proxy::{LimitsConfig, ProxyConfig, ProxyTlsConfig};

@@ -1,1 +1,282 @@
 //! `dgate import`, and old configuration files.
+
+use dgate::config::{Format, parse};
+use dgate_tests::process::Place;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::{Value, json};
+
+/// The output and the notes for a file.
+#[track_caller]
+fn import_file(name: &str, text: &str, flags: &[&str]) -> (Value, String) {
+    let place = Place::new().file(name, text).variable("PORT", "1234");
+    let done = place.run(&[&["import", name], flags].concat());
+    assert_eq!(done.code, Some(0), "{done:?}");
+    (
+        parse(&done.stdout, Format::Yaml).unwrap().to_json(),
+        done.stderr,
+    )
+}
+
+#[track_caller]
+fn import(settings: &str) -> (Value, String) {
+    import_file("old.yaml", &format!("version: v1\n{settings}"), &[])
+}
+
+/// A namespace with a service and a route, which get further fields.
+fn shop(service: &str, route: &str) -> String {
+    format!(
+        "proxy:\n  init_resources:\n    namespaces: [{{name: Shop}}]\n    \
+         services: [{{name: Stock, namespace: Shop, urls: ['http://stock.test'], {service}}}]\n    \
+         routes: [{{name: Files, namespace: Shop, service: Stock, {route}}}]\n"
+    )
+}
+
+#[test]
+fn fields_are_translated_and_the_result_passes_check() {
+    let service = |fields| shop(fields, "paths: [/a]");
+    let route = |fields| shop("", fields);
+    let module =
+        |fields| format!("proxy: {{init_resources: {{modules: [{{name: m, {fields}}}]}}}}");
+    #[rustfmt::skip]
+    let cases = [
+        // Variables stay, also if they are set.
+        ("proxy: {port: '${PORT:-80}'}".into(), "/proxy/listen", json!("0.0.0.0:${PORT:-80}")),
+        ("log_level: ${Level:-info}".into(), "/log/level", json!("${Level:-info}")),
+        ("proxy: {host: '::1', port: 81}".into(), "/proxy/listen", json!("[::1]:81")),
+        ("proxy: {tls: {port: 8443, auto_generate: true}}".into(), "/proxy/tls", json!({"listen": "0.0.0.0:8443", "self_signed": true})),
+        ("log_level: FATAL\nlog_json: true".into(), "/log", json!({"level": "error", "format": "json"})),
+        ("storage: {type: memory, dir: x}".into(), "/storage", Value::Null),
+        ("proxy:\ntags:".into(), "/admin/listen", json!("none")),
+        (service("requestTimeout: 1500000000, connectTimeout: 0"), "/resources/services/0/timeouts", json!({"request": "1500ms"})),
+        (service("retries: '0', retry_timeout_ms: 2000"), "/resources/services/0/retry", json!({"attempts": 0, "backoff": {"base": "2000ms", "max": "2000ms"}})),
+        (service("http2Only: true"), "/resources/services/0/protocol", json!("h2c")),
+        (route("paths: [/a], methods: [get]"), "/resources/routes/0", json!({"namespace": "shop", "name": "files", "service": "stock", "paths": ["/a"], "methods": ["GET"]})),
+        (route("paths: ['/a/*', '/b/c/*'], stripPath: true"), "/resources/routes/1/name", json!("files.part2")),
+        (route("paths: ['/*', '/y/{}', '/x/{id:[0-9]+}']"), "/resources/routes/0/paths", json!(["/**", "/y/*", "/x/{id:[0-9]+}"])),
+        (route("paths: ['/a/*', '/b/:id'], strip_path: false"), "/resources/routes/0/paths", json!(["/a/*", "/b/{id}"])),
+        (module("payload: 'let a = b => `${b}`;'"), "/resources/modules/0/source", json!("let a = b => `${b}`;")),
+        (module("payload: bGV0IGE7"), "/resources/modules/0", json!({"name": "m", "api": "v1", "source": "let a;"})),
+    ];
+    for (old, pointer, expected) in cases {
+        let (new, notes) = import(&old);
+        assert_eq!(
+            new.pointer(pointer).unwrap_or(&Value::Null),
+            &expected,
+            "{old}"
+        );
+        assert!(!notes.contains("does not pass"), "{old}: {notes}");
+    }
+}
+
+#[test]
+fn access_is_kept_or_reported() {
+    let default = "namespaces: [{name: default}], services: [{name: s, urls: ['http://s.test']}], routes: [{name: r, paths: [/a], service: s}]";
+    #[rustfmt::skip]
+    let cases = [
+        ("admin: {host: 0.0.0.0, port: 9}".into(), "/admin/listen", json!("127.0.0.1:9"), "admin.host"),
+        ("admin: {auth_method: jwt, jwt_auth: {secret: hush}}".into(), "/admin", json!({"listen": "none"}), "admin.auth_method"),
+        ("admin: {auth_method: basic, basic_auth: {users: []}}".into(), "/admin/listen", json!("none"), "admin.auth_method"),
+        ("admin: {basic_auth: {users: [{username: a, password: '${P:-hush}'}]}}".into(), "/admin/auth/users/0/password_hash", json!("${ADMIN_PASSWORD_HASH_1}"), "users[0]"),
+        ("admin: {key_auth: {keys: ['$(cat key-of-the-admin)']}}".into(), "/admin/auth/type", json!("key"), "`$(command)`"),
+        ("proxy: {allow_list: [10.0.0.1], x_forwarded_for_depth: 1}".into(), "/proxy/plugins/0/config/allow", json!(["10.0.0.1"]), "trusted_proxies"),
+        ("proxy: {redirect_https: [a.test]}".into(), "/resources", Value::Null, "redirect_https"),
+        (format!("proxy: {{allowed_domains: [a.test], init_resources: {{{default}}}}}"), "/resources/routes/0/hosts", json!(["a.test"]), "allowed_domains"),
+        ("proxy: {init_resources: {collections: [{name: c, visibility: private}]}}".into(), "/resources/collections", json!([{"name": "c"}]), "private"),
+        (shop("", "paths: ['/a/*']"), "/resources/routes/0/paths", json!(["/a/**"]), "--from dgate2"),
+        ("proxy: {deny_list: [hush]}".into(), "/proxy/deny_list", Value::Null, "proxy.deny_list"),
+    ];
+    for (old, pointer, expected, note) in cases {
+        let (new, notes) = import(&format!("debug: true\n{old}"));
+        assert_eq!(
+            new.pointer(pointer).unwrap_or(&Value::Null),
+            &expected,
+            "{old}"
+        );
+        let first = notes.lines().next().unwrap();
+        assert!(
+            first.starts_with("dgate: access: ") && first.contains(note),
+            "{old}: {notes}"
+        );
+        assert!(!format!("{new}{notes}").contains("hush"), "{new}{notes}");
+    }
+}
+
+#[test]
+fn unknown_fields_are_named_as_they_were_written() {
+    let (_, notes) = import(&format!(
+        "Colour: 1\n{}    widgets: []",
+        shop("maxConns: 1", "paths: [/a]")
+    ));
+    for field in [
+        "Colour",
+        "service Shop/Stock: maxConns",
+        "proxy.init_resources.widgets",
+    ] {
+        assert!(
+            notes.contains(&format!("{field}: left out: unknown field")),
+            "{notes}"
+        );
+    }
+}
+
+#[test]
+fn names_that_become_equal_are_reported() {
+    let (_, notes) = import("proxy: {init_resources: {namespaces: [{name: Shop}, {name: shop}]}}");
+    assert!(notes.contains("does not pass `dgate check`"), "{notes}");
+}
+
+#[test]
+fn all_syntaxes_give_the_same_result() {
+    let expected = import("proxy: {port: 81}").0;
+    for (name, text) in [
+        ("old.yml", "\u{feff}proxy:\r\n  port: 81\r\n"),
+        (
+            "old.json",
+            "\u{feff}{\"version\": \"v1\",\r\n\"proxy\": {\"port\": \"81\"}}",
+        ),
+        (
+            "old.toml",
+            "\u{feff}version = \"v1\"\r\n[proxy]\r\nport = 81\r\n",
+        ),
+    ] {
+        assert_eq!(import_file(name, text, &[]).0, expected, "{name}");
+    }
+    let (new, _) = import_file(
+        "old.yaml",
+        &shop("", "paths: ['/a/*']"),
+        &["--from", "dgate2"],
+    );
+    assert_eq!(new["resources"]["routes"][0]["paths"], json!(["/a/*"]));
+}
+
+#[test]
+fn other_input_is_an_error_without_output() {
+    for text in [
+        "",
+        "version: 1",
+        "items: []",
+        "version: v1\nproxy: {init_resources: [1]}",
+        "version: v1\nproxy: {init_resources: {routes: [{methods: []}]}}",
+    ] {
+        let done = Place::new().file("a.yaml", text).run(&["import", "a.yaml"]);
+        assert_eq!(
+            (done.code, &*done.stdout),
+            (Some(78), ""),
+            "{text}: {done:?}"
+        );
+    }
+}
+
+#[test]
+fn old_files_are_refused_in_one_line() {
+    let place = Place::new()
+        .file(
+            "config.dgate.yaml",
+            "version: v1\ndebug: true\nproxy: {port: 0}\n",
+        )
+        .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
+        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0");
+    for args in [
+        &["check", "config.dgate.yaml"][..],
+        &["serve", "-c", "config.dgate.yaml"],
+        &["serve"],
+    ] {
+        let done = place.run(args);
+        assert_eq!(
+            (done.code, done.stderr.lines().count()),
+            (Some(78), 1),
+            "{done:?}"
+        );
+        assert!(done.stderr.contains("dgate import"), "{done:?}");
+    }
+    place.write(".dgate/note", "");
+    let running = place.variable("DGATE_LOG__FORMAT", "json").serve(&[]);
+    running.wait_for_line("dgate import");
+}
+
+/// The Admin API of version 1. Its document list swaps two parameters, and omits the last document of a page.
+fn version_1(path: &str) -> Value {
+    let number = |name: &str| -> usize {
+        let value = path
+            .split(['?', '&'])
+            .find_map(|one| one.strip_prefix(name));
+        value.unwrap().parse().unwrap()
+    };
+    let data = match path
+        .trim_start_matches("/api/v1/")
+        .split('?')
+        .next()
+        .unwrap()
+    {
+        "namespace" => json!([{"name": "shop"}]),
+        "secret" => json!([{"namespace": "shop", "name": "token", "data": "**redacted**"}]),
+        "collection" => json!([
+            {"namespace": "shop", "name": "notes", "visibility": "public", "schema": null, "type": ""},
+            {"namespace": "shop", "name": "diary", "visibility": "private"},
+        ]),
+        "document" => {
+            let page = (number("limit=")..1001).take(number("offset=") - 1);
+            let page = page.map(|id| json!({"namespace": "shop", "collection": "notes", "id": id.to_string(), "data": "${A}"}));
+            return json!({"documents": page.collect::<Vec<_>>()});
+        }
+        _ => Value::Null,
+    };
+    json!({"status_code": 200, "data": data})
+}
+
+#[test]
+fn a_running_gateway_gives_all_pages_and_no_secrets() {
+    let old = TestUpstream::with(async |request| {
+        http::Response::new(version_1(request.path()).to_string())
+    });
+    let done = Place::new().run(&["import", &old.url(), "--auth", "a:b"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let new = parse(&done.stdout, Format::Yaml).unwrap().to_json();
+    assert_eq!(new["documents"].as_array().unwrap().len(), 1001);
+    assert_eq!(
+        (&new["documents"][0]["data"], &new["secrets"]),
+        (&json!("$${A}"), &Value::Null)
+    );
+    // `public` would open it to other namespaces.
+    assert_eq!(
+        new["collections"][0],
+        json!({"namespace": "shop", "name": "notes"})
+    );
+    for note in ["secret shop/token", "collection shop/diary: its documents"] {
+        assert!(done.stderr.contains(note), "{}", done.stderr);
+    }
+    let requests = old.requests();
+    assert!(
+        requests
+            .iter()
+            .all(|one| one.method == "GET" && one.header("authorization") == Some("Basic YTpi"))
+    );
+}
+
+#[test]
+fn errors_of_a_gateway_show_no_credentials() {
+    for (status, body, cause) in [
+        (401, "hush", "status 401"),
+        (200, "<html>hush", "not a list"),
+        (302, "", "status 302"),
+    ] {
+        let old = TestUpstream::with(move |_| async move {
+            let response = http::Response::builder()
+                .status(status)
+                .header("location", "/login");
+            response.body(body.to_owned()).unwrap()
+        });
+        for (url, cause) in [
+            (old.url(), cause),
+            (format!("http://a:hush@{}", old.addr()), "invalid URL"),
+        ] {
+            let done = Place::new().run(&["import", &url, "--auth", "a:hush"]);
+            assert!(done.code != Some(0) && done.stdout.is_empty(), "{done:?}");
+            assert!(
+                done.stderr.contains(cause) && !done.stderr.contains("hush"),
+                "{done:?}"
+            );
+        }
+        assert_eq!(old.requests().len(), 1);
+    }
+}

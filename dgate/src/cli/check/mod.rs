@@ -136,6 +136,20 @@ impl Check {
     }
 }
 
+/// The errors in a configuration or bundle that is not on disk. Its paths are relative to `file`.
+pub(super) fn errors(program: &Builder, file: &Path, bytes: &[u8]) -> Vec<String> {
+    let environment = Environment::of_process();
+    let checked = if has_bundle(file, bytes) {
+        let mut reader = Reader::new(&environment);
+        reader.file(file, bytes);
+        bundles::check(program.for_check(), reader)
+    } else {
+        check_config(program.for_check(), file, bytes, &environment).map_err(|error| vec![error])
+    };
+    let errors = checked.err().unwrap_or_default();
+    errors.iter().map(ToString::to_string).collect()
+}
+
 /// One line per warning.
 type Warnings = Vec<String>;
 

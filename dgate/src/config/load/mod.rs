@@ -19,6 +19,7 @@ use serde_json::Value as Json;
 
 use super::environment::{Environment, Substituted};
 use super::files::{self, Files};
+use super::old::{OLD_FILE, is_old};
 use super::redact::redact;
 use super::{Config, Variables, numbers, overrides};
 use crate::input::diagnostic::Diagnostic;
@@ -285,6 +286,10 @@ fn finish(
     env: &Environment,
     overridable: bool,
 ) -> Result<Loaded, ConfigError> {
+    if is_old(&tree) {
+        let only = tree.diagnose("/version", OLD_FILE);
+        return Err(ConfigError::invalid(source, vec![only]));
+    }
     let (found, in_plugins) = substitute(&mut tree, env);
     let of_files = found.uses.into_iter().filter(|one| env.reads_file(one));
     let mut hidden: BTreeSet<_> = of_files.map(|one| one.pointer).collect();

@@ -1,0 +1,94 @@
+//! `dgate import`: translates the configuration of another gateway, prints it, and lists what it leaves out.
+//!
+//! This file is the frame. A format has a file or folder of its own, and a variant of [`Format`].
+
+mod old;
+
+use super::client::{Failure, harmless, print};
+use super::translate::Notes;
+use super::translate::old::Origin;
+use super::words::Words;
+use super::{INVALID, check, complain};
+use crate::config::{self, escape_variables, to_yaml};
+use crate::start::Builder;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// Arguments of `dgate import`.
+#[derive(clap::Args)]
+pub(super) struct Import {
+    /// A configuration file (YAML, JSON or TOML), or the URL of the Admin API of a running gateway
+    #[arg(value_name = "FILE|URL", value_hint = clap::ValueHint::AnyPath)]
+    source: PathBuf,
+    /// The program that the file was written for. By default, its fields decide
+    #[arg(long, value_name = "FORMAT")]
+    from: Option<Format>,
+    /// User and password for the URL
+    #[arg(long, value_name = "USER:PASSWORD", allow_hyphen_values = true, value_parser = Words)]
+    auth: Option<String>,
+    /// Key for the URL, sent in X-DGate-Key
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = Words)]
+    key: Option<String>,
+    /// Trust the certificates in this PEM file instead of the system's
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    ca_cert: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Format {
+    Dgate1,
+    Dgate2,
+}
+
+impl Import {
+    pub(super) fn run(self, program: &Builder) -> ExitCode {
+        let mut notes = Notes::default();
+        let url = self.source.to_str().filter(|text| text.contains("://"));
+        let translated = match url {
+            Some(url) => self
+                .gateway(url, &mut notes)
+                .map_err(|error| error.report()),
+            None => self.file(&mut notes).map_err(|error| {
+                eprintln!("{error}");
+                complain("nothing was imported", None);
+                ExitCode::from(INVALID)
+            }),
+        };
+        let text = match translated {
+            Ok(new) => to_yaml(&new),
+            Err(code) => return code,
+        };
+        notes.print();
+        // The paths in a file are relative to it. Errors are not fatal, because files and variables may be on another machine.
+        let beside = url.map_or(self.source.as_path(), |_| Path::new(""));
+        let errors = check::errors(program, &beside.with_file_name("OUTPUT"), text.as_bytes());
+        if !errors.is_empty() {
+            complain("the output does not pass `dgate check` here:", None);
+            let lines = errors.iter().flat_map(|error| error.lines());
+            lines.for_each(|line| eprintln!("  {}", harmless(line)));
+        }
+        print(&text)
+    }
+
+    fn file(&self, notes: &mut Notes) -> Result<serde_json::Value, String> {
+        let tree = config::read(&self.source).map_err(|error| error.to_string())?;
+        let translated = match self.from {
+            Some(Format::Dgate1) => old::file(&tree.to_json(), Some(Origin::One), notes),
+            Some(Format::Dgate2) => old::file(&tree.to_json(), Some(Origin::Two), notes),
+            None if config::is_old(&tree) => old::file(&tree.to_json(), None, notes),
+            None => Err(
+                "unknown format: a file of DGate 1 or 2 has `version: v1`; --from sets the format"
+                    .into(),
+            ),
+        };
+        translated.map_err(|error| format!("{}: {}", self.source.display(), harmless(&error)))
+    }
+
+    fn gateway(&self, url: &str, notes: &mut Notes) -> Result<serde_json::Value, Failure> {
+        let (auth, key) = (self.auth.as_deref(), self.key.as_deref());
+        let mut bundle = old::Running::new(url, auth, key, self.ca_cert.as_deref())?.read(notes)?;
+        // The values of a running gateway are final.
+        escape_variables(&mut bundle);
+        Ok(bundle)
+    }
+}

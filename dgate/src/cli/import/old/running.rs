@@ -1,0 +1,226 @@
+//! Reads the resources of a running DGate 1 or 2 from its Admin API. It sends only `GET`, and follows no redirect.
+
+use crate::cli::client::{Failure, harmless, tls};
+use crate::cli::translate::Notes;
+use crate::cli::translate::old::{KINDS, Origin, bundle, label};
+use crate::cli::translate::table::{items, take, text};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::Duration;
+
+const CONNECT: Duration = Duration::from_secs(10);
+
+/// Time limit for one request with its response body.
+const REQUEST: Duration = Duration::from_secs(60);
+
+/// Limit for all responses together, in bytes.
+const MAX_BYTES: u64 = 512 * 1024 * 1024;
+
+/// Number of documents that one request asks for.
+const PAGE: usize = 1000;
+
+const HINT: &str = "use the address of the Admin API of DGate 1 or 2, such as http://127.0.0.1:9080; credentials go into --auth or --key";
+
+/// The Admin API of an old gateway.
+pub(in crate::cli::import) struct Running {
+    agent: ureq::Agent,
+    base: String,
+    headers: Vec<(&'static str, String)>,
+    /// What is left of [`MAX_BYTES`].
+    budget: Cell<u64>,
+}
+
+impl Running {
+    pub(in crate::cli::import) fn new(
+        url: &str,
+        auth: Option<&str>,
+        key: Option<&str>,
+        ca_cert: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        let base = url.trim().trim_end_matches('/').trim_end_matches("/api/v1");
+        // The messages omit the URL, which may contain a password.
+        if let Err(error) = base.parse::<dgate_core::Target>() {
+            return Err(Failure::usage("invalid URL", error.reason(), HINT));
+        }
+        if auth.is_some_and(|auth| !auth.contains(':')) {
+            return Err(Failure::usage(
+                "--auth",
+                "expected USER:PASSWORD",
+                "use --key for a key",
+            ));
+        }
+        let mut config = ureq::Agent::config_builder()
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None)
+            .timeout_connect(Some(CONNECT))
+            .timeout_global(Some(REQUEST));
+        if base.to_lowercase().starts_with("https:") {
+            config = config.tls_config(tls(ca_cert, true)?);
+        }
+        let auth = auth.map(|auth| {
+            (
+                "authorization",
+                format!("Basic {}", BASE64_STANDARD.encode(auth)),
+            )
+        });
+        Ok(Self {
+            agent: config.build().new_agent(),
+            base: base.to_owned(),
+            headers: auth
+                .into_iter()
+                .chain(key.map(|key| ("x-dgate-key", key.to_owned())))
+                .collect(),
+            budget: Cell::new(MAX_BYTES),
+        })
+    }
+
+    /// Reads everything, and translates it to a bundle.
+    pub(in crate::cli::import) fn read(&self, notes: &mut Notes) -> Result<Value, Failure> {
+        let (namespaces, origin) = self.list("namespace")?;
+        let mut old = json!({"namespaces": namespaces});
+        for (kind, _) in KINDS
+            .iter()
+            .filter(|(kind, _)| !["namespace", "document"].contains(kind))
+        {
+            let mut all = Vec::new();
+            for namespace in &namespaces {
+                all.extend(
+                    self.list(&format!("{kind}?namespace={}", encoded(&namespace["name"])))?
+                        .0,
+                );
+            }
+            old[format!("{kind}s")] = all.into();
+        }
+        let mut documents = Vec::new();
+        for collection in items(&old["collections"]) {
+            match origin == Origin::One && collection["visibility"] == "private" {
+                true => notes.add(&label("collection", collection), "its documents are left out: the old gateway does not list those of a private collection"),
+                false => documents.extend(self.documents(collection, origin, notes)?),
+            }
+        }
+        old["documents"] = documents.into();
+        for secret in items(&take(&mut old, "secrets").unwrap_or_default()) {
+            notes.access(&label("secret", secret), "left out: the old gateway does not give out secrets; set it with `dgate put secret`");
+        }
+        if origin == Origin::One && items(&old["domains"]).len() > 1 {
+            notes.access(
+                "domains",
+                "version 1 does not give out `priority`: set it where patterns overlap",
+            );
+        }
+        notes.access("settings", "the Admin API does not show allow lists and authentication: `dgate import FILE` translates them");
+        bundle(&old, origin, &[], notes).map_err(|error| Failure::new(&self.base, error, HINT))
+    }
+
+    fn documents(
+        &self,
+        collection: &Value,
+        origin: Origin,
+        notes: &mut Notes,
+    ) -> Result<Vec<Value>, Failure> {
+        let (namespace, name) = (
+            encoded(&collection["namespace"]),
+            encoded(&collection["name"]),
+        );
+        let (mut all, mut seen, mut start) = (Vec::new(), HashSet::new(), 0);
+        loop {
+            // Version 1 swaps the two parameters.
+            let (limit, offset) = if origin == Origin::One {
+                (start, PAGE)
+            } else {
+                (PAGE, start)
+            };
+            let path = format!(
+                "document?namespace={namespace}&collection={name}&limit={limit}&offset={offset}"
+            );
+            let (status, body) = self.get(&path)?;
+            if status == 403 {
+                notes.add(
+                    &label("collection", collection),
+                    "its documents are left out: the old gateway refuses to list them",
+                );
+                return Ok(all);
+            }
+            let (page, known) = (self.items_of(&path, status, body)?.0, all.len());
+            // It also omits the last document of a page, so pages overlap.
+            start += page.len().min(PAGE - 1);
+            all.extend(page.into_iter().filter(|one| seen.insert(text(&one["id"]))));
+            if all.len() == known {
+                return Ok(all);
+            }
+        }
+    }
+
+    fn list(&self, path: &str) -> Result<(Vec<Value>, Origin), Failure> {
+        let (status, body) = self.get(path)?;
+        self.items_of(path, status, body)
+    }
+
+    /// The list in a response. Its envelope tells the version.
+    fn items_of(
+        &self,
+        path: &str,
+        status: u16,
+        mut body: Value,
+    ) -> Result<(Vec<Value>, Origin), Failure> {
+        let origin = if body["success"].is_null() {
+            Origin::One
+        } else {
+            Origin::Two
+        };
+        let is_empty = body["status_code"] == 200 || body["success"] == true;
+        match (
+            status,
+            take(&mut body, "data").or_else(|| take(&mut body, "documents")),
+        ) {
+            (200, Some(Value::Array(all))) => Ok((all, origin)),
+            (200, Some(Value::Null)) if body["success"] != false => Ok((Vec::new(), origin)),
+            (200, None) if is_empty => Ok((Vec::new(), origin)),
+            (200, _) => Err(self.failure(
+                path,
+                "the response is not a list of DGate 1 or 2; for this version, use `dgate export`",
+            )),
+            _ => Err(self.failure(path, &format!("status {status}"))),
+        }
+    }
+
+    /// The status, and the body as JSON or null.
+    fn get(&self, path: &str) -> Result<(u16, Value), Failure> {
+        let failed = |error| match error {
+            ureq::Error::BodyExceedsLimit(_) => {
+                self.failure(path, "the responses have more than 512MiB")
+            }
+            error => self.failure(path, &error.to_string()),
+        };
+        let request = self.agent.get(format!("{}/api/v1/{path}", self.base));
+        let request = self.headers.iter().fold(request, |request, (name, value)| {
+            request.header(*name, value)
+        });
+        let mut response = request.call().map_err(failed)?;
+        let body = response.body_mut().with_config().limit(self.budget.get());
+        let body = body.read_to_vec().map_err(failed)?;
+        self.budget
+            .set(self.budget.get().saturating_sub(body.len() as u64));
+        Ok((
+            response.status().as_u16(),
+            serde_json::from_slice(&body).unwrap_or_default(),
+        ))
+    }
+
+    fn failure(&self, path: &str, cause: &str) -> Failure {
+        Failure::new(
+            format!("GET {}/api/v1/{path}", self.base),
+            harmless(cause),
+            HINT,
+        )
+    }
+}
+
+fn encoded(name: &Value) -> String {
+    utf8_percent_encode(&text(name), NON_ALPHANUMERIC).to_string()
+}

@@ -1,0 +1,7 @@
+//! Translates the fields of other gateways, for `dgate import` and `dgate-cli`. It does no input.
+
+mod notes;
+pub(super) mod old;
+pub(super) mod table;
+
+pub(super) use notes::Notes;

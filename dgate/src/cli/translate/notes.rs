@@ -1,0 +1,42 @@
+//! What a translation leaves out or changes. A note names a field and a reason, and never a value, which may be a secret.
+
+/// An unknown field with one of these words in its name probably restricts access.
+const GUARDS: [&str; 9] = [
+    "allow", "auth", "block", "deny", "jwt", "limit", "list", "private", "tls",
+];
+
+/// The notes of one translation.
+#[derive(Default)]
+pub(in crate::cli) struct Notes {
+    access: Vec<String>,
+    others: Vec<String>,
+    /// The paths of the fields that the format does not have.
+    pub(in crate::cli) unknown: Vec<String>,
+}
+
+impl Notes {
+    /// Notes a setting that restricts access.
+    pub(in crate::cli) fn access(&mut self, at: &str, reason: &str) {
+        self.access.push(format!("{at}: {reason}"));
+    }
+
+    pub(in crate::cli) fn add(&mut self, at: &str, reason: &str) {
+        self.others.push(format!("{at}: {reason}"));
+    }
+
+    /// Writes them to stderr, those about access first.
+    pub(in crate::cli) fn print(&self) {
+        let (mut access, mut others) = (self.access.clone(), self.others.clone());
+        for path in &self.unknown {
+            let field = path.rsplit(' ').next().unwrap_or(path).to_lowercase();
+            let is_guard = GUARDS.iter().any(|word| field.contains(word));
+            let list = if is_guard { &mut access } else { &mut others };
+            list.push(format!("{path}: left out: unknown field"));
+        }
+        for (label, notes) in [("access", access), ("note", others)] {
+            for note in notes {
+                eprintln!("dgate: {label}: {}", note.replace(char::is_control, " "));
+            }
+        }
+    }
+}

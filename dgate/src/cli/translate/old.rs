@@ -1,0 +1,319 @@
+//! The resources of DGate 1 and 2. `dgate import` and `dgate-cli` share this translation.
+
+use super::notes::Notes;
+use super::table::Rule::{Data, To, Void, With};
+use super::table::{Table, items, put, take, text, translate};
+use crate::config::Duration;
+use crate::resource::pattern::route::Pattern;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The version that something was written for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Origin {
+    One,
+    Two,
+}
+
+const COMMON: &Table = &[
+    ("name", With("name", names)),
+    ("namespace", With("namespace", names)),
+    ("tags", To("tags")),
+    ("created_at", Void),
+    ("updated_at", Void),
+];
+
+#[rustfmt::skip]
+pub(in crate::cli) const KINDS: [(&str, &Table); 8] = [
+    ("namespace", &[]),
+    ("domain", &[
+        ("patterns", To("patterns")), ("priority", With("priority", number)),
+        ("cert", To("cert")), ("cert_file", To("cert_file")), ("key", To("key")), ("key_file", To("key_file")),
+    ]),
+    ("service", &[
+        ("urls", To("urls")), ("retries", With("retry.attempts", number)),
+        ("retryTimeout", With("retry.backoff.base", nanos)), ("retry_timeout_ms", With("retry.backoff.base", millis)),
+        ("connectTimeout", With("timeouts.connect", nanos)), ("connect_timeout_ms", With("timeouts.connect", millis)),
+        ("requestTimeout", With("timeouts.request", nanos)), ("request_timeout_ms", With("timeouts.request", millis)),
+        ("tlsSkipVerify", With("tls.skip_verify", unless_false)), ("http2Only", With("_http2", unless_false)),
+        ("hideDGateHeaders", With("hide_dgate_headers", unless_false)),
+        ("disableQueryParams", With("disable_query_params", unless_false)),
+    ]),
+    ("module", &[
+        ("payload", With("source", source)), ("payloadRaw", To("source")), ("payloadFile", To("source_file")),
+        ("moduleType", With("type", names)),
+    ]),
+    ("route", &[
+        ("paths", To("paths")), ("methods", With("methods", methods)),
+        ("service", With("service", names)), ("modules", With("modules", names)),
+        ("stripPath", With("strip_path", unless_false)), ("preserveHost", With("preserve_host", unless_false)),
+    ]),
+    ("collection", &[("schema", To("schema")), ("visibility", With("_visibility", names)), ("type", To("_type"))]),
+    ("document", &[("id", With("id", |id| text(id).into())), ("collection", With("collection", names)), ("data", Data("data"))]),
+    ("secret", &[("data", To("data"))]),
+];
+
+/// Translates one resource. `kind` is singular. A route may become several.
+pub(in crate::cli) fn resource(
+    kind: &str,
+    old: &Value,
+    origin: Origin,
+    notes: &mut Notes,
+) -> Result<Vec<Value>, String> {
+    let table = KINDS.iter().find(|(known, _)| *known == kind);
+    let (_, table) = table.ok_or_else(|| format!("unknown kind `{kind}`"))?;
+    if !old.is_object() {
+        return Err(format!("a {kind} must be a map of fields"));
+    }
+    let at = label(kind, old);
+    let mut new = translate(old, &[COMMON, table], &format!("{at}: "), notes);
+    match kind {
+        "service" => service(&mut new, &at, notes),
+        "module" => {
+            new["api"] = "v1".into();
+            if !new["source_file"].is_null() && take(&mut new, "source").is_some() {
+                notes.add(&at, "the payload is left out: its file has precedence");
+            }
+        }
+        "route" if old["methods"] == json!([]) => {
+            return Err(format!(
+                "{at}: `methods` is empty, which would now accept all: list them, or write `*`"
+            ));
+        }
+        "route" => return Ok(routes(new, origin, &at, notes)),
+        "collection" => {
+            // `public` meant the Admin API. Today it would open the collection to the modules of all namespaces.
+            if take(&mut new, "_visibility").is_some_and(|old| old != "public") {
+                notes.access(&at, "the Admin API can read the documents of a private collection: limit its users with `namespaces`");
+            }
+            if take(&mut new, "_type").is_some_and(|old| old != "document") {
+                notes.add(&at, "`type` is left out: every collection stores documents");
+            }
+        }
+        _ => {}
+    }
+    Ok(vec![new])
+}
+
+/// Translates lists of resources by their plural. `hosts` are those that the gateway accepted; none means all.
+pub(in crate::cli) fn bundle(
+    old: &Value,
+    origin: Origin,
+    hosts: &[Value],
+    notes: &mut Notes,
+) -> Result<Value, String> {
+    let mut new = json!({});
+    for (kind, _) in KINDS {
+        let (plural, mut list) = (format!("{kind}s"), Vec::new());
+        for one in items(&old[&plural]) {
+            list.extend(resource(kind, one, origin, notes)?);
+        }
+        list.retain(|one| {
+            let is_dead = kind == "route" && one["service"].is_null() && one["modules"].is_null();
+            if is_dead {
+                notes.access(&label(kind, one), "left out: it has no service and no module, so other routes may get its requests");
+            }
+            !is_dead
+        });
+        if !list.is_empty() {
+            new[plural] = list.into();
+        }
+    }
+    if origin == Origin::Two && items(&new["routes"]).len() > 1 {
+        notes.access("routes", "the most specific route wins, and no longer the first: set `priority` where paths overlap");
+    }
+    let is_default = |one: &Value| one["namespace"] == "default";
+    if items(&new["domains"]).iter().any(is_default) {
+        notes.access(
+            "namespace default",
+            "it now also gets the hosts that match no domain: set `hosts` on its routes",
+        );
+    }
+    let mut is_limited = hosts.is_empty();
+    if let ([only], []) = (items(&new["namespaces"]), items(&new["domains"])) {
+        let patterns = if hosts.is_empty() {
+            json!(["*"])
+        } else {
+            json!(hosts)
+        };
+        let domain = json!({"namespace": only["name"], "name": "hosts", "patterns": patterns});
+        is_limited |= !is_default(&domain);
+        new["domains"] = json!([domain]);
+    }
+    if !is_limited {
+        let routes = new.get_mut("routes").and_then(Value::as_array_mut);
+        routes
+            .into_iter()
+            .flatten()
+            .for_each(|route| route["hosts"] = json!(hosts));
+        notes.access(
+            "proxy.allowed_domains",
+            "became `hosts` of each route: routes that you add need them too",
+        );
+    }
+    Ok(new)
+}
+
+/// How notes name a resource.
+pub(in crate::cli) fn label(kind: &str, resource: &Value) -> String {
+    let parts = ["namespace", "collection", "name", "id"].map(|field| resource[field].as_str());
+    format!(
+        "{kind} {}",
+        parts.into_iter().flatten().collect::<Vec<_>>().join("/")
+    )
+}
+
+fn service(new: &mut Value, at: &str, notes: &mut Notes) {
+    match take(new, "_http2") {
+        Some(Value::Bool(_)) => {
+            let is_plain = items(&new["urls"])
+                .iter()
+                .all(|url| text(url).starts_with("http://"));
+            new["protocol"] = if is_plain { "h2c" } else { "http2" }.into();
+        }
+        Some(_) => notes.add(
+            at,
+            "`http2Only` is left out: it is not a boolean; set `protocol`",
+        ),
+        None => {}
+    }
+    // The default of `max` would cut a longer pause.
+    let base = new["retry"]["backoff"]["base"].clone();
+    if serde_json::from_value::<Duration>(base.clone())
+        .is_ok_and(|base| base.get().as_millis() > 1000)
+    {
+        put(new, "retry.backoff.max", base);
+    }
+}
+
+fn routes(mut new: Value, origin: Origin, at: &str, notes: &mut Notes) -> Vec<Value> {
+    if new["service"].is_null() {
+        take(&mut new, "strip_path");
+        take(&mut new, "preserve_host");
+    }
+    let strips = !new["strip_path"].is_null();
+    // `strip_path` needs prefixes of the same length.
+    let mut groups = BTreeMap::<usize, Vec<String>>::new();
+    for mut path in items(&new["paths"]).iter().map(text) {
+        if origin == Origin::One && strips && path.replace("${", "").contains('{') {
+            notes.add(at, "`strip_path` removes only the part before a parameter: `upstream_path` sets any other path");
+        }
+        if origin == Origin::One && path.ends_with('*') {
+            let prefix = path.trim_end_matches('*');
+            if !prefix.is_empty() && !prefix.ends_with('/') {
+                notes.access(at, "`*` inside a segment became `/**`, so other routes may get the paths that only start alike");
+            }
+            path = format!("{}/**", prefix.trim_end_matches('/'));
+        }
+        let segment = |one: &str| match (origin, one.strip_prefix(':')) {
+            (Origin::One, _) if one == "{}" => "*".to_owned(),
+            (Origin::Two, Some(name)) => format!("{{{name}}}"),
+            _ => one.to_owned(),
+        };
+        path = path.split('/').map(segment).collect::<Vec<_>>().join("/");
+        let length = Pattern::parse(&path).map_or(0, |path| {
+            path.literal_prefix()
+                .trim_end_matches('/')
+                .matches('/')
+                .count()
+        });
+        let group = groups.entry(if strips { length } else { 0 }).or_default();
+        if !group.contains(&path) {
+            group.push(path);
+        }
+    }
+    if groups.is_empty() {
+        return vec![new];
+    }
+    let route = |(number, paths): (usize, Vec<String>)| {
+        let mut route = new.clone();
+        route["paths"] = paths.into();
+        if number > 1 {
+            route["name"] = part_name(&text(&new["name"]), number).into();
+        }
+        route
+    };
+    (1..).zip(groups.into_values()).map(route).collect()
+}
+
+/// The name of a further part of a route, from number 2 on.
+pub(in crate::cli) fn part_name(name: &str, number: usize) -> String {
+    format!("{name}.part{number}")
+}
+
+/// A name in lower case. Variables keep their spelling.
+pub(in crate::cli) fn name(old: &str) -> String {
+    let part = |part: &str| match part.split_once("${") {
+        Some((before, variable)) => format!("{}${{{variable}", before.to_lowercase()),
+        None => part.to_lowercase(),
+    };
+    old.split_inclusive('}').map(part).collect()
+}
+
+pub(in crate::cli) fn names(old: &Value) -> Value {
+    match old {
+        Value::Array(all) => all.iter().map(names).collect(),
+        one => name(&text(one)).into(),
+    }
+}
+
+pub(in crate::cli) fn unless_false(old: &Value) -> Value {
+    match old.as_str() {
+        Some("true") => true.into(),
+        _ if *old == false || *old == "false" => Value::Null,
+        _ => old.clone(),
+    }
+}
+
+fn number(old: &Value) -> Value {
+    text(old)
+        .parse::<i64>()
+        .map_or_else(|_| old.clone(), Value::from)
+}
+
+fn methods(old: &Value) -> Value {
+    let upper = |method: String| {
+        if method.contains("${") {
+            method
+        } else {
+            method.to_uppercase()
+        }
+    };
+    match items(old).iter().any(|method| method == "*") {
+        true => Value::Null,
+        false => items(old).iter().map(text).map(upper).collect(),
+    }
+}
+
+/// A payload is base64, except in the files of version 1, which have the source itself.
+fn source(old: &Value) -> Value {
+    let decoded = BASE64_STANDARD
+        .decode(text(old).replace(['\r', '\n'], ""))
+        .ok();
+    let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+    decoded.map_or_else(|| old.clone(), Value::from)
+}
+
+/// A duration with a unit, or a number of nanoseconds. 0 meant the default.
+fn nanos(old: &Value) -> Value {
+    let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us")];
+    match text(old).parse::<u64>() {
+        Ok(0) => Value::Null,
+        Ok(nanos) => {
+            let (size, unit) = units
+                .into_iter()
+                .find(|(size, _)| nanos.is_multiple_of(*size))
+                .unwrap_or((1, "ns"));
+            format!("{}{unit}", nanos / size).into()
+        }
+        Err(_) => old.clone(),
+    }
+}
+
+fn millis(old: &Value) -> Value {
+    match *old == 0 {
+        true => Value::Null,
+        false => format!("{}ms", text(old)).into(),
+    }
+}

@@ -1,0 +1,91 @@
+//! Translates fields by a table. A field without a row is noted as unknown, so nothing is lost silently.
+
+use super::notes::Notes;
+use serde_json::{Value, json};
+
+/// What becomes of a field. Targets are paths with dots. Those that start with `_` are for the caller, who [`take`]s them.
+#[derive(Clone, Copy)]
+pub(in crate::cli) enum Rule {
+    /// Moves the value.
+    To(&'static str),
+    /// Moves the value also if it is empty.
+    Data(&'static str),
+    /// Moves the result of a function, unless that is null.
+    With(&'static str, fn(&Value) -> Value),
+    /// The field has no effect that could be missed.
+    Void,
+    /// It has no counterpart, for this reason.
+    Lost(&'static str),
+    /// Like `Lost`, for a setting that restricts access.
+    Guard(&'static str),
+}
+
+/// Rules by the paths of fields. Case and underscores do not matter.
+pub(in crate::cli) type Table = [(&'static str, Rule)];
+
+/// Translates a map. `at` is the start of the paths in notes.
+pub(in crate::cli) fn translate(
+    old: &Value,
+    tables: &[&Table],
+    at: &str,
+    notes: &mut Notes,
+) -> Value {
+    let plain = |path: &str| path.replace('_', "").to_lowercase();
+    let rows = tables.iter().copied().flatten();
+    let rows: Vec<_> = rows.map(|(path, rule)| (plain(path), *rule)).collect();
+    let (mut new, mut maps) = (json!({}), vec![(String::new(), old)]);
+    while let Some((above, map)) = maps.pop() {
+        for (name, value) in map.as_object().into_iter().flatten() {
+            let path = format!("{above}{name}");
+            let (key, place) = (plain(&path), format!("{at}{path}"));
+            let is_section = || {
+                rows.iter()
+                    .any(|(row, _)| row.starts_with(&format!("{key}.")))
+            };
+            match rows.iter().find(|(row, _)| *row == key).map(|row| row.1) {
+                Some(Rule::Data(to)) => put(&mut new, to, value.clone()),
+                None if is_section() && (value.is_object() || value.is_null()) => {
+                    maps.push((format!("{path}."), value))
+                }
+                None => notes.unknown.push(place),
+                Some(_) if value.is_null() || *value == "" || *value == json!([]) => {}
+                Some(Rule::To(to)) => put(&mut new, to, value.clone()),
+                Some(Rule::With(to, convert)) => match convert(value) {
+                    Value::Null => {}
+                    value => put(&mut new, to, value),
+                },
+                Some(Rule::Void) => {}
+                Some(_) if *value == false || *value == 0 => {}
+                Some(Rule::Lost(reason)) => notes.add(&place, &format!("left out: {reason}")),
+                Some(Rule::Guard(reason)) => notes.access(&place, &format!("left out: {reason}")),
+            }
+        }
+    }
+    new
+}
+
+/// Sets the value at a path with dots. Only maps may be on the way.
+pub(in crate::cli) fn put(new: &mut Value, path: &str, value: Value) {
+    *path.split('.').fold(new, |map, name| &mut map[name]) = value;
+}
+
+/// Removes a field of a map.
+pub(in crate::cli) fn take(map: &mut Value, name: &str) -> Option<Value> {
+    map.as_object_mut()?.remove(name)
+}
+
+/// The items of a list. A single value counts as a list of one.
+pub(in crate::cli) fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(items) => items,
+        Value::Null => &[],
+        one => std::slice::from_ref(one),
+    }
+}
+
+/// A value as text, without quotation marks.
+pub(in crate::cli) fn text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
