@@ -16,6 +16,7 @@ pub mod batch;
 pub mod body;
 #[doc(hidden)]
 pub mod buffer;
+mod cache_overrides;
 pub mod consumer;
 pub mod content;
 pub mod error;

@@ -20,6 +20,7 @@ const CORE: &[&[&str]] = &[
         "batch",
         "body",
         "buffer",
+        "cache_overrides",
         "consumer",
         "content",
         "error",

@@ -9,7 +9,7 @@ pub(crate) use changed::remove_digests;
 pub use changed::{about_another_body, restore_if_match};
 pub use encodings::Encodings;
 pub use media::{MediaTypes, is_stream};
-pub(crate) use private::{make_private, remove_cache_overrides};
+pub(crate) use private::make_private;
 
 use http::HeaderMap;
 use http::header::{AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH};

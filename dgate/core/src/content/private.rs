@@ -2,27 +2,11 @@
 
 use super::list_items;
 use http::header::CACHE_CONTROL;
-use http::{HeaderMap, HeaderName, HeaderValue};
-
-/// Removes the headers that CDNs and nginx prefer to `Cache-Control`.
-pub(crate) fn remove_cache_overrides(headers: &mut HeaderMap) {
-    let overrides = |name: &&HeaderName| {
-        let name = name.as_str();
-        name.ends_with("-cache-control")
-            || matches!(
-                name,
-                "surrogate-control" | "edge-control" | "x-accel-expires"
-            )
-    };
-    let names: Vec<_> = headers.keys().filter(overrides).cloned().collect();
-    for name in names {
-        headers.remove(name);
-    }
-}
+use http::{HeaderMap, HeaderValue};
 
 /// Lets only the browser store the response. Its directives stay.
 pub(crate) fn make_private(headers: &mut HeaderMap) {
-    remove_cache_overrides(headers);
+    crate::cache_overrides::remove(headers);
     let mut directives = vec![&b"private"[..]];
     directives.extend(list_items(headers, CACHE_CONTROL).filter(|item| {
         let name = item.split(|byte| *byte == b'=').next().unwrap_or_default();

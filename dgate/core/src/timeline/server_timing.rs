@@ -87,7 +87,7 @@ fn millis(nanos: u64) -> String {
 
 /// Adds the value after those of the upstream.
 pub(super) fn add(headers: &mut HeaderMap, value: &str) {
-    crate::content::remove_cache_overrides(headers);
+    crate::cache_overrides::remove(headers);
     let directives = headers.get_all(CACHE_CONTROL).iter();
     let is_final = (directives.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')))
         .any(|one| one.trim_ascii().eq_ignore_ascii_case(b"no-transform"));
