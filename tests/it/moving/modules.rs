@@ -233,6 +233,57 @@ async fn bodies_that_hooks_do_not_read_keep_streaming() {
 }
 
 #[tokio::test]
+async fn guards_are_not_skipped() {
+    let upstream =
+        TestUpstream::with(async |request| http::Response::new(request.path().to_owned()));
+    let deny = "ctx.status(403).write('no')";
+    let modifier = |code: &str| {
+        format!(
+            "import {{ retry }} from 'dgate'; import {{ getDocument }} from 'dgate/state';
+            async function requestModifier(ctx) {{ {code} }}"
+        )
+    };
+    #[rustfmt::skip]
+    let rows = [
+        (modifier("ctx.request.query.u = 'b'"), 200, "/?u=b&t=1&t=2"),
+        (modifier("ctx.request.query = { u: 'b' }"), 200, "/?u=b"),
+        (modifier(&format!("if (ctx.queryParam('u') !== 'b') {deny}")), 200, "/?u=b&t=1&t=2"),
+        (modifier(&format!("if (!retry(2, () => false)) {deny}")), 403, "no"),
+        (modifier("ctx.status(403).write(await retry(5, async (n) => n > 1 && n))"), 403, "2"),
+        (modifier(&format!("if (JSON.stringify(ctx.request).includes('bad')) {deny}")), 403, "no"),
+        (modifier("await getDocument('notes', 'a')"), 500, "getDocument(id, collection)"),
+        ("const fetchUpstream = () => {};".to_owned(), 500, "returned no URL"),
+    ];
+    for (source, status, part) in rows {
+        let gateway = gateway(&[&source], Some(upstream.url()));
+        let reply = post(&gateway, "/?u=a&u=b&t=1&t=2", "", b"bad").await;
+        let text = reply.text();
+        assert!(
+            reply.status == status && text.contains(part),
+            "{source}: {text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_first_module_that_does_not_run_gets_a_warning() {
+    let hook = "export function requestHandler() {}";
+    let gateway = gateway(&[hook, &format!("import './m0'; {hook}")], None);
+    for (modules, warns) in [(["m1", "m0"], false), (["m0", "m1"], true)] {
+        let route = Some(json!({"paths": ["/**"], "modules": modules}));
+        let reply = gateway
+            .admin("PUT", "/api/v1/route/default/all", route)
+            .await;
+        let text = reply.text();
+        assert_eq!(
+            (reply.status, text.contains("do not run")),
+            (200, warns),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn errors_have_the_positions_of_the_source() {
     for (source, place) in [
         (

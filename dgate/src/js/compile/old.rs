@@ -60,7 +60,10 @@ pub(super) fn describe(one: &Prepared, members: &[Arc<Prepared>]) -> OldCode {
         is_first: CALLS
             .iter()
             .any(|name| has(&format!(".{name}()")) || has(&format!(" {name}()."))),
-        reads_request: ["body", "readBody", "readJson"].into_iter().any(has),
+        // The last one passes on the whole request, as in `JSON.stringify(ctx.request)`.
+        reads_request: ["body", "readBody", "readJson", ".request)"]
+            .into_iter()
+            .any(has),
         reads_response: has("body")
             && used.is_none_or(|used| used.iter().any(|name| name == "body")),
     }

@@ -18,7 +18,7 @@ pub struct Warning {
     pub detail: String,
 }
 
-/// A module that a route lists, and that exports no hook.
+/// A module that a route lists, and that has no hook that runs.
 #[derive(Clone)]
 pub(crate) struct Hookless {
     /// The warning about the route.
@@ -305,10 +305,25 @@ impl Run<'_> {
                     });
                 }
                 #[cfg(feature = "js")]
-                let hooks = match modules.compiled.runs_through_import(name, &spec.modules) {
-                    true => &*IMPORTED,
-                    false => hooks,
-                };
+                if modules.compiled.runs_through_import(name, &spec.modules) {
+                    // DGate 1 always ran the first module, which may be a guard.
+                    if at == 0 && hooks.points() != HookSet::NONE {
+                        let detail = format!(
+                            "the hooks of module `{name}` do not run, because a later module imports it: call them there, and list that module first"
+                        );
+                        self.kept.hookless.push(Hookless {
+                            warning: Warning {
+                                key: key.clone(),
+                                detail,
+                            },
+                            library: true,
+                            module: Key::new(Kind::Module, &*key.namespace, &**name),
+                            pointer: format!("/modules/{at}"),
+                        });
+                    }
+                    found.push(IMPORTED.clone());
+                    continue;
+                }
                 found.push(hooks.clone());
             }
         }

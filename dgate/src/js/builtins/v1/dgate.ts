@@ -17,10 +17,13 @@ export function sleep(time: number | string): Promise<void> {
 }
 export { sleep as asyncSleep };
 
-export async function retry<T>(attempts: number, work: (attempt: number) => T): Promise<T | undefined> {
-  let result: T | undefined;
-  for (let attempt = 0; attempt < attempts && !result; attempt++) result = await work(attempt);
-  return result;
+/** Returns a promise only if `work` does. A promise is truthy, so it would pass `if (retry(…))`. */
+export function retry(attempts: number, work: (attempt: number) => unknown): unknown {
+  function from(attempt: number, result?: unknown): unknown {
+    while (!result && attempt < attempts) result = work(attempt++);
+    return result instanceof Promise ? result.then((value) => from(attempt, value)) : result;
+  }
+  return from(0);
 }
 
 export function fail(message: string): never {

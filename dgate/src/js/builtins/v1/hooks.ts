@@ -98,7 +98,7 @@ export function adapt(
       pathParams: () => ctx.params,
       pathParam: (name: string) => ctx.params[name] || (isFirst ? "" : null),
       query: () => request.shape().query,
-      queryParam: (name: string) => ctx.query.getAll(name).at(-1) || null,
+      queryParam: (name: string) => (Object.hasOwn(request.shape.query, name) && request.shape.query[name]) || null,
       setHeader: methodsOf(given.target ?? given.headers).set,
       setStatus: (code: number) => void old.status(code),
       status(code: number) {
@@ -144,6 +144,9 @@ export function adapt(
       const headers = new Headers();
       const done = await run(chooser, ctx, { target: ctx.request.headers, headers });
       if (done.reply()) throw new TypeError("fetchUpstream cannot respond: do that in requestModifier");
+      // Version 1 failed the request. Only `fetchUpstreamUrl` of version 2 could leave the choice to the service.
+      if (!done.result && chooser === find("fetchUpstream"))
+        throw new TypeError("fetchUpstream returned no URL: return one, such as ctx.service().urls[0]");
       if ([...headers].length > 0) note(ctx, { attempt: [...headers] });
       done.request();
       return done.result || undefined;

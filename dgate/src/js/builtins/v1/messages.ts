@@ -68,11 +68,23 @@ export function requestOf(ctx: Context, bytes: ArrayBuffer | null | undefined) {
     writeJson: body.writeJson,
   };
   const before = { method, path: url.pathname, query: plainOf(url.searchParams), headers: plainOf(headers) };
-  const shape = Object.assign(() => first, before, { query: { ...before.query }, headers: { ...before.headers } });
+  // Version 2 shows only the last value of a repeated parameter. If a module uses it, the upstream gets no other.
+  function dropRepeats(name: string | symbol): true {
+    if (typeof name === "string" && url.searchParams.getAll(name).length > 1)
+      url.searchParams.set(name, String(before.query[name]));
+    return true;
+  }
+  const query = { ...before.query };
+  const watched = new Proxy(query, {
+    get: (_, name) => dropRepeats(name) && Reflect.get(query, name),
+    set: (_, name, value) => dropRepeats(name) && Reflect.set(query, name, value),
+  });
+  const shape = Object.assign(() => first, before, { query: watched, headers: { ...before.headers } });
   Object.defineProperties(shape, { body: body.property, toJSON: { value: () => ({ ...shape }) } });
   function finish(): Request | undefined {
     applyChanges(headers, before.headers, shape.headers);
-    applyChanges(url.searchParams, before.query, shape.query);
+    if (shape.query !== watched) Object.keys(before.query).forEach(dropRepeats);
+    applyChanges(url.searchParams, before.query, shape.query === watched ? query : shape.query);
     if (shape.path !== before.path) url.pathname = shape.path;
     const moved = url.href === href ? undefined : new Request(url, request);
     if (shape.method === method && body.written === undefined) return moved;

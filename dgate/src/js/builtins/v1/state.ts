@@ -9,8 +9,15 @@ type Place = { id: string; collection: string };
 const shown = ({ id, data }: Document<unknown>, name: string) => ({ id, collection: name, data });
 
 export async function getDocument(id: string, name: string) {
-  const found = await collection(name).get(id);
-  return found && shown(found, name);
+  try {
+    const found = await collection(name).get(id);
+    return found && shown(found, name);
+  } catch (error) {
+    // Early releases of version 1 had the other order.
+    if (error instanceof Error && (error as { code?: string }).code === "not_found")
+      error.message += "; the order of the arguments is getDocument(id, collection)";
+    throw error;
+  }
 }
 
 export async function getDocuments(query: { collection: string; limit?: number; offset?: number }) {
