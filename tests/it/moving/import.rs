@@ -53,8 +53,15 @@ fn fields_are_translated_and_the_result_passes_check() {
         (route("paths: [/a], methods: [get]"), "/resources/routes/0", json!({"namespace": "shop", "name": "files", "service": "stock", "paths": ["/a"], "methods": ["GET"]})),
         (route("paths: ['/a/*', '/b/c/*'], stripPath: true"), "/resources/routes/1/name", json!("files.part2")),
         (route("paths: ['/*', '/y/{}', '/x/{id:[0-9]+}']"), "/resources/routes/0/paths", json!(["/**", "/y/*", "/x/{id:[0-9]+}"])),
-        (route("paths: ['/a/*', '/b/:id'], strip_path: false"), "/resources/routes/0/paths", json!(["/a/*", "/b/{id}"])),
+        (route("paths: ['/a/*', '/b/:id'], strip_path: false"), "/resources/routes/0/paths", json!(["/a/*", "/a/", "/b/{id}"])),
         (module("payload: 'let a = b => `${b}`;'"), "/resources/modules/0/source", json!("let a = b => `${b}`;")),
+        (route("paths: ['/st*']"), "/resources/routes/0/paths", json!(["/st/**", "/st{_rest}/**"])),
+        (route("paths: ['/:a.json', '/:b.json', '/f/*.png', '/m/**/:e', '/api*', '/v[12]']"), "/resources/routes/0/paths", json!(["/{a}.json", r"~^/f/[^/]*\.png$", "~^/m/.*/(?<e>[^/]+)$", "~^/api[^/]*$", "~^/v[12]$"])),
+        (route("paths: ['/a/**', '/f/*.png'], strip_path: true"), "/resources/routes/1/upstream_path", json!("/{_rest}")),
+        (route("paths: ['/a/:x']}, {name: b, namespace: Shop, service: Stock, paths: ['/a/:y']"), "/resources/routes/1/priority", json!(-2)),
+        (route("paths: [/a, /b/c], stripPath: true}, {name: files.part2, namespace: Shop, service: Stock, paths: [/d]"), "/resources/routes/1/name", json!("files.part3")),
+        (route("paths: ['/a/:x']}, {name: A, namespace: Shop, service: Stock, paths: ['/a/:y']") + "storage: {type: file}", "/resources/routes/0/name", json!("a")),
+        ("proxy: {global_headers: {a: 0, b: true, c: 007, d: 1.10}}".into(), "/proxy/response_headers", json!({"a": "0", "b": "true", "c": "007", "d": "1.10"})),
         (module("payload: bGV0IGE7"), "/resources/modules/0", json!({"name": "m", "api": "v1", "source": "let a;"})),
     ];
     for (old, pointer, expected) in cases {
@@ -77,12 +84,13 @@ fn access_is_kept_or_reported() {
         ("admin: {auth_method: jwt, jwt_auth: {secret: hush}}".into(), "/admin", json!({"listen": "none"}), "admin.auth_method"),
         ("admin: {auth_method: basic, basic_auth: {users: []}}".into(), "/admin/listen", json!("none"), "admin.auth_method"),
         ("admin: {basic_auth: {users: [{username: a, password: '${P:-hush}'}]}}".into(), "/admin/auth/users/0/password_hash", json!("${ADMIN_PASSWORD_HASH_1}"), "users[0]"),
-        ("admin: {key_auth: {keys: ['$(cat key-of-the-admin)']}}".into(), "/admin/auth/type", json!("key"), "`$(command)`"),
+        ("admin: {key_auth: {keys: ['$(print-key-of-the-admin)']}}".into(), "/admin/auth/type", json!("key"), "`$(command)`"),
         ("proxy: {allow_list: [10.0.0.1], x_forwarded_for_depth: 1}".into(), "/proxy/plugins/0/config/allow", json!(["10.0.0.1"]), "trusted_proxies"),
         ("proxy: {redirect_https: [a.test]}".into(), "/resources", Value::Null, "redirect_https"),
         (format!("proxy: {{allowed_domains: [a.test], init_resources: {{{default}}}}}"), "/resources/routes/0/hosts", json!(["a.test"]), "allowed_domains"),
         ("proxy: {init_resources: {collections: [{name: c, visibility: private}]}}".into(), "/resources/collections", json!([{"name": "c"}]), "private"),
         (shop("", "paths: ['/a/*']"), "/resources/routes/0/paths", json!(["/a/**"]), "--from dgate2"),
+        (format!("proxy: {{allowed_domains: [a.test], init_resources: {{{}}}}}", default.replace("default", "shop")), "/resources/routes/0/hosts", json!(["a.test"]), "allowed_domains"),
         ("proxy: {deny_list: [hush]}".into(), "/proxy/deny_list", Value::Null, "proxy.deny_list"),
     ];
     for (old, pointer, expected, note) in cases {
@@ -121,8 +129,12 @@ fn unknown_fields_are_named_as_they_were_written() {
 
 #[test]
 fn names_that_become_equal_are_reported() {
-    let (_, notes) = import("proxy: {init_resources: {namespaces: [{name: Shop}, {name: shop}]}}");
-    assert!(notes.contains("does not pass `dgate check`"), "{notes}");
+    let old = "version: v1\nproxy: {init_resources: {namespaces: [{name: Shop}, {name: shop}]}}";
+    let done = Place::new().file("a.yaml", old).run(&["import", "a.yaml"]);
+    assert!(done.code == Some(78) && !done.stdout.is_empty(), "{done:?}");
+    for part in ["lower case", "does not pass `dgate check`", "\n  line "] {
+        assert!(done.stderr.contains(part), "{done:?}");
+    }
 }
 
 #[test]
@@ -146,7 +158,10 @@ fn all_syntaxes_give_the_same_result() {
         &shop("", "paths: ['/a/*']"),
         &["--from", "dgate2"],
     );
-    assert_eq!(new["resources"]["routes"][0]["paths"], json!(["/a/*"]));
+    assert_eq!(
+        new["resources"]["routes"][0]["paths"],
+        json!(["/a/*", "/a/"])
+    );
 }
 
 #[test]
@@ -259,6 +274,7 @@ fn errors_of_a_gateway_show_no_credentials() {
         (401, "hush", "status 401"),
         (200, "<html>hush", "not a list"),
         (302, "", "status 302"),
+        (500, "hush", "see its log"),
     ] {
         let old = TestUpstream::with(move |_| async move {
             let response = http::Response::builder()

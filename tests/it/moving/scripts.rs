@@ -92,7 +92,7 @@ fn fields_of_both_versions_arrive_as_they_were_meant() {
         ),
         (route, r#"paths:=["/:id"]"#, "/paths", json!(["/{id}"])),
         (route, "paths=/a/*", "/paths", json!(["/a/**"])),
-        (route, r#"paths=["/a/*"]"#, "/paths", json!(["/a/*"])),
+        (route, r#"paths=["/a/*"]"#, "/paths", json!(["/a/*", "/a/"])),
         (
             route,
             "paths=/a/{n:[0-9]{1,3}},/b",
@@ -275,4 +275,24 @@ async fn old_calls_are_refused_and_name_the_new_ones() {
             "{call}: {reply:?}"
         );
     }
+}
+
+#[test]
+fn a_route_with_the_name_of_a_part_is_left_alone() {
+    let gateway = Process::start(json!({}));
+    let script = Script::new(&gateway);
+    script.json("svc mk name=s urls=http://127.0.0.1:9");
+    script.json("rt mk name=r.part2 service=s paths=/own");
+    let split = "service=s paths=/a/*,/b/c/* stripPath=true";
+    let done = script.run(&format!("rt mk name=r {split}"));
+    assert!(
+        done.code != Some(0) && done.stderr.contains("rename"),
+        "{done:?}"
+    );
+    script.json("rt mk name=r service=s paths=/a");
+    script.json("rt rm r");
+    assert_eq!(script.column("rt ls", "name"), json!(["r.part2"]));
+    let done = script.run(&format!("rt mk name=q {split}"));
+    assert!(done.stderr.contains("became 2 routes"), "{done:?}");
+    assert!(!script.run("--help").stdout.contains("table"));
 }

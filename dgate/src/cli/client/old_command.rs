@@ -18,6 +18,7 @@ use crate::admin::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
 use crate::admin::messages::{ApplyQuery, DeleteQuery, ListQuery};
 use crate::cli::translate::Notes;
 use crate::cli::translate::old::{self, Origin};
+use crate::cli::translate::routes::is_part;
 use crate::config::text::read_argument;
 use crate::resource::Kind;
 
@@ -38,6 +39,7 @@ const TEXTS: [&str; 5] = ["name", "namespace", "collection", "id", "service"];
 #[command(name = NAME, version, disable_version_flag = true, max_term_width = 100)]
 #[command(arg_required_else_help = true, args_override_self = true)]
 #[command(mut_arg("auth", |auth| auth.short('a')))]
+#[command(mut_arg("form", |form| form.help("Output format: json (the default) or yaml").hide_default_value(true).hide_possible_values(true)))]
 struct OldCommand {
     /// Kind of resource: namespace, domain, service, route, module, collection, document or secret (ns dom svc rt mod col doc sec)
     #[arg(value_parser = KindParser, hide_possible_values = true)]
@@ -271,6 +273,14 @@ fn create(api: &Api, target: &Target, given: &Value, origin: Origin) -> Result<V
         let hint = "dgate-cli has the fields of DGate 1 and 2; `dgate put` has today's";
         return Err(Failure::invalid(&what, lines.collect()).also(hint));
     }
+    for number in 2..=parts.len() {
+        if let Some((other, false)) = part(api, target, number)? {
+            let cause = format!(
+                "  {other} exists, and a part of this route needs its name: rename one of them"
+            );
+            return Err(Failure::invalid(&what, vec![cause]));
+        }
+    }
     notes.print();
     let body = json!({target.kind.plural(): parts});
     let send = || api.call(&APPLY.with(&ApplyQuery::default()), Some(&body));
@@ -302,14 +312,25 @@ fn delete(api: &Api, target: &Target, cascade: bool) -> Result<(), Failure> {
 /// Deletes the routes that an old route was split into, from the number `first` on. Returns whether there were any.
 fn delete_parts(api: &Api, target: &Target, first: usize) -> Result<bool, Failure> {
     let mut number = first;
-    while let (Kind::Route, [namespace, name]) = (target.kind, &target.segments()[..]) {
-        let key = format!("{namespace}/{}", old::part_name(name, number));
-        let part = Target::parse(Kind::Route, &key)?;
-        if api.call(&part.get(), None)?.status == StatusCode::NOT_FOUND {
-            break;
-        }
+    while let Some((part, true)) = part(api, target, number)? {
         delete(api, &part, false)?;
         number += 1;
     }
     Ok(number > first)
+}
+
+/// The stored route with the name of a part of `target`, and whether it is such a part.
+fn part(api: &Api, target: &Target, number: usize) -> Result<Option<(Target, bool)>, Failure> {
+    let segments = target.segments();
+    let (Kind::Route, [namespace, name]) = (target.kind, &segments[..]) else {
+        return Ok(None);
+    };
+    let key = format!("{namespace}/{}", old::part_name(name, number));
+    let part = Target::parse(Kind::Route, &key)?;
+    let answer = api.call(&part.get(), None)?;
+    if answer.status == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    let stored: Value = answer.or_fail(&format!("get {part}"), &shows_what_there_is(part.kind))?;
+    Ok(Some((part, is_part(&stored))))
 }

@@ -14,6 +14,9 @@ use crate::start::Builder;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+/// Errors that do not change the exit code, because variables and files may be on another machine. The last one ends a long list.
+const ELSEWHERE: [&str; 3] = ["` is not set", "(os error 2)", " more error"];
+
 /// Arguments of `dgate import`.
 #[derive(clap::Args)]
 pub(super) struct Import {
@@ -59,23 +62,36 @@ impl Import {
             Err(code) => return code,
         };
         notes.print();
-        // The paths in a file are relative to it. Errors are not fatal, because files and variables may be on another machine.
+        // The paths in a file are relative to it.
         let beside = url.map_or(self.source.as_path(), |_| Path::new(""));
-        let errors = check::errors(program, &beside.with_file_name("OUTPUT"), text.as_bytes());
+        let file = beside.with_file_name("<output>");
+        let errors = check::errors(program, &file, text.as_bytes()).join("\n");
         if !errors.is_empty() {
             complain("the output does not pass `dgate check` here:", None);
-            let lines = errors.iter().flat_map(|error| error.lines());
-            lines.for_each(|line| eprintln!("  {}", harmless(line)));
         }
-        print(&text)
+        let name = format!("{}:", file.display());
+        for line in errors.lines() {
+            let line = line
+                .replace(&format!("{name} "), "")
+                .replace(&name, "line ");
+            eprintln!("  {}", harmless(&line));
+        }
+        let printed = print(&text);
+        let is_excused = |line: &str| ELSEWHERE.iter().any(|cause| line.contains(cause));
+        match errors.lines().all(is_excused) {
+            true => printed,
+            false => ExitCode::from(INVALID),
+        }
     }
 
     fn file(&self, notes: &mut Notes) -> Result<serde_json::Value, String> {
-        let tree = config::read(&self.source).map_err(|error| error.to_string())?;
+        let bytes = config::bytes_of(&self.source).map_err(|error| error.to_string())?;
+        let tree = config::tree_of(&self.source, &bytes).map_err(|error| error.to_string())?;
+        let json = old::with_text_headers(&tree, &String::from_utf8_lossy(&bytes));
         let translated = match self.from {
-            Some(Format::Dgate1) => old::file(&tree.to_json(), Some(Origin::One), notes),
-            Some(Format::Dgate2) => old::file(&tree.to_json(), Some(Origin::Two), notes),
-            None if config::is_old(&tree) => old::file(&tree.to_json(), None, notes),
+            Some(Format::Dgate1) => old::file(&json, Some(Origin::One), notes),
+            Some(Format::Dgate2) => old::file(&json, Some(Origin::Two), notes),
+            None if config::is_old(&tree) => old::file(&json, None, notes),
             None => Err(
                 "unknown format: a file of DGate 1 or 2 has `version: v1`; --from sets the format"
                     .into(),

@@ -2,6 +2,8 @@
 
 mod notes;
 pub(super) mod old;
+mod paths;
+pub(super) mod routes;
 pub(super) mod table;
 
 pub(super) use notes::Notes;

@@ -1,10 +1,10 @@
 //! The resources of DGate 1 and 2. `dgate import` and `dgate-cli` share this translation.
 
 use super::notes::Notes;
+use super::routes;
 use super::table::Rule::{Data, To, Void, With};
 use super::table::{Table, items, put, take, text, translate};
 use crate::config::Duration;
-use crate::resource::pattern::route::Pattern;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -81,7 +81,7 @@ pub(in crate::cli) fn resource(
                 "{at}: `methods` is empty, which would now accept all: list them, or write `*`"
             ));
         }
-        "route" => return Ok(routes(new, origin, &at, notes)),
+        "route" => return Ok(routes::split(new, origin, &at, notes)),
         "collection" => {
             // `public` meant the Admin API. Today it would open the collection to the modules of all namespaces.
             if take(&mut new, "_visibility").is_some_and(|old| old != "public") {
@@ -106,7 +106,24 @@ pub(in crate::cli) fn bundle(
     let mut new = json!({});
     for (kind, _) in KINDS {
         let (plural, mut list) = (format!("{kind}s"), Vec::new());
+        let mut spellings = BTreeMap::new();
         for one in items(&old[&plural]) {
+            let at = label(kind, one);
+            let is_visible = ["namespace", "service", "route"].contains(&kind)
+                && !items(&old["modules"]).is_empty();
+            if is_visible && one["name"].is_string() && names(&one["name"]) != one["name"] {
+                notes.access(
+                    &at,
+                    "modules now see its name in lower case: change those that compare it",
+                );
+            }
+            let other = spellings.entry(name(&at)).or_insert_with(|| at.clone());
+            if *other != at && kind != "document" {
+                let reason = format!(
+                    "names are now in lower case, so it collides with {other}: rename one of them"
+                );
+                notes.add(&at, &reason);
+            }
             list.extend(resource(kind, one, origin, notes)?);
         }
         list.retain(|one| {
@@ -116,14 +133,23 @@ pub(in crate::cli) fn bundle(
             }
             !is_dead
         });
+        if kind == "route" {
+            routes::rename_parts(&mut list);
+            if origin == Origin::Two {
+                routes::keep_order(&mut list, notes);
+            }
+        }
         if !list.is_empty() {
             new[plural] = list.into();
         }
     }
-    if origin == Origin::Two && items(&new["routes"]).len() > 1 {
+    let unordered = items(&new["routes"])
+        .iter()
+        .filter(|route| route["priority"].is_null());
+    if origin == Origin::Two && unordered.count() > 1 {
         notes.access("routes", "the most specific route wins, and no longer the first: set `priority` where paths overlap");
     }
-    let is_default = |one: &Value| one["namespace"] == "default";
+    let is_default = |one: &Value| one["namespace"].is_null() || one["namespace"] == "default";
     if items(&new["domains"]).iter().any(is_default) {
         notes.access(
             "namespace default",
@@ -138,7 +164,7 @@ pub(in crate::cli) fn bundle(
             json!(hosts)
         };
         let domain = json!({"namespace": only["name"], "name": "hosts", "patterns": patterns});
-        is_limited |= !is_default(&domain);
+        is_limited |= !is_default(&domain) && !items(&new["routes"]).iter().any(is_default);
         new["domains"] = json!([domain]);
     }
     if !is_limited {
@@ -185,56 +211,6 @@ fn service(new: &mut Value, at: &str, notes: &mut Notes) {
     {
         put(new, "retry.backoff.max", base);
     }
-}
-
-fn routes(mut new: Value, origin: Origin, at: &str, notes: &mut Notes) -> Vec<Value> {
-    if new["service"].is_null() {
-        take(&mut new, "strip_path");
-        take(&mut new, "preserve_host");
-    }
-    let strips = !new["strip_path"].is_null();
-    // `strip_path` needs prefixes of the same length.
-    let mut groups = BTreeMap::<usize, Vec<String>>::new();
-    for mut path in items(&new["paths"]).iter().map(text) {
-        if origin == Origin::One && strips && path.replace("${", "").contains('{') {
-            notes.add(at, "`strip_path` removes only the part before a parameter: `upstream_path` sets any other path");
-        }
-        if origin == Origin::One && path.ends_with('*') {
-            let prefix = path.trim_end_matches('*');
-            if !prefix.is_empty() && !prefix.ends_with('/') {
-                notes.access(at, "`*` inside a segment became `/**`, so other routes may get the paths that only start alike");
-            }
-            path = format!("{}/**", prefix.trim_end_matches('/'));
-        }
-        let segment = |one: &str| match (origin, one.strip_prefix(':')) {
-            (Origin::One, _) if one == "{}" => "*".to_owned(),
-            (Origin::Two, Some(name)) => format!("{{{name}}}"),
-            _ => one.to_owned(),
-        };
-        path = path.split('/').map(segment).collect::<Vec<_>>().join("/");
-        let length = Pattern::parse(&path).map_or(0, |path| {
-            path.literal_prefix()
-                .trim_end_matches('/')
-                .matches('/')
-                .count()
-        });
-        let group = groups.entry(if strips { length } else { 0 }).or_default();
-        if !group.contains(&path) {
-            group.push(path);
-        }
-    }
-    if groups.is_empty() {
-        return vec![new];
-    }
-    let route = |(number, paths): (usize, Vec<String>)| {
-        let mut route = new.clone();
-        route["paths"] = paths.into();
-        if number > 1 {
-            route["name"] = part_name(&text(&new["name"]), number).into();
-        }
-        route
-    };
-    (1..).zip(groups.into_values()).map(route).collect()
 }
 
 /// The name of a further part of a route, from number 2 on.

@@ -185,6 +185,11 @@ impl Running {
                 path,
                 "the response is not a list of DGate 1 or 2; for this version, use `dgate export`",
             )),
+            (500.., _) => Err(Failure::new(
+                format!("GET {}/api/v1/{path}", self.base),
+                format!("status {status}"),
+                "the old gateway has failed: see its log, and try again",
+            )),
             _ => Err(self.failure(path, &format!("status {status}"))),
         }
     }

@@ -17,7 +17,7 @@ const SETTINGS: &Table = &[
     ("debug", Lost("use `log.level` and `proxy.expose_module_errors`")),
     ("node_id", Lost("`node.id` is a number, and only a cluster needs it")),
     ("disable_metrics", Guard("the Admin API always serves /metrics")),
-    ("disable_default_namespace", Lost("the namespace `default` always exists, and gets the hosts that match no domain")),
+    ("disable_default_namespace", Guard("the namespace `default` always exists, and gets the hosts that match no domain")),
     ("test_server", Lost("there is no test server: `dgate serve --demo` has an echo upstream")),
     ("cluster", Lost(RAFT)), ("admin.replication", Lost(RAFT)),
     ("storage.type", To("_storage")), ("storage.dir", To("storage.path")),
@@ -75,7 +75,7 @@ pub(in crate::cli::import) fn file(
         allow,
         hosts,
         redirect,
-        resources,
+        mut resources,
         transport,
         mut old_admin,
     ] = [
@@ -161,6 +161,13 @@ pub(in crate::cli::import) fn file(
     notes
         .unknown
         .extend(unknown.map(|(field, _)| format!("proxy.init_resources.{field}")));
+    // Version 2 tried the routes in the order of its database. In memory, that order was random.
+    if origin == Origin::Two && storage == "file" {
+        let routes = resources.get_mut("routes").and_then(Value::as_array_mut);
+        routes
+            .into_iter()
+            .for_each(|all| all.sort_by_key(|route| text(&route["name"])));
+    }
     let mut resources = bundle(&resources, origin, items(&hosts), notes)?;
     redirects(&mut resources, items(&redirect), notes);
     if resources != json!({}) {

@@ -1,0 +1,83 @@
+//! The path patterns of DGate 1 and 2. One old pattern may need two new ones.
+
+use crate::resource::pattern::route::Pattern;
+
+/// The group of a `~` path that has everything after the fixed segments.
+pub(super) const REST: &str = "_rest";
+
+/// In version 1, a final `*` is any rest, also one that begins inside a segment.
+pub(super) fn of_one(old: &str) -> Vec<String> {
+    let segments = old
+        .split('/')
+        .map(|one| if one == "{}" { "*" } else { one });
+    let path = segments.collect::<Vec<_>>().join("/");
+    if !old.ends_with('*') {
+        return vec![path];
+    }
+    let prefix = path.trim_end_matches('*');
+    let mut new = vec![format!("{}/**", prefix.trim_end_matches('/'))];
+    // A `~` path would win over longer prefixes.
+    if !prefix.is_empty() && !prefix.ends_with(['/', '}']) {
+        new.push(format!("{prefix}{{{REST}}}/**"));
+    }
+    new
+}
+
+/// In version 2, wildcards and parameters could be anywhere, `*` could be empty, and the rest was a regular expression.
+pub(super) fn of_two(old: &str, strips: bool) -> Vec<String> {
+    let (mut path, mut regex, mut left) = (String::new(), String::new(), old);
+    // The length of the fixed segments in `regex`, and whether more of them can follow.
+    let (mut fixed, mut is_fixed, mut is_regex) = (0, true, false);
+    while let Some(first) = left.chars().next() {
+        let length = match first {
+            '*' if left.starts_with("**") => 2,
+            '$' | '{' if left.trim_start_matches('$').starts_with('{') => {
+                left.find('}').map_or(1, |end| end + 1)
+            }
+            ':' => left[1..]
+                .find(|next: char| !next.is_alphanumeric() && next != '_')
+                .map_or(left.len(), |end| end + 1),
+            _ => first.len_utf8(),
+        };
+        let token;
+        (token, left) = left.split_at(length);
+        let is_parameter = matches!(first, ':' | '{') && length > 1;
+        let name = token.trim_matches([':', '{', '}']);
+        path += &if is_parameter {
+            format!("{{{name}}}")
+        } else {
+            token.to_owned()
+        };
+        match token {
+            "**" => regex += ".*",
+            "*" => regex += "[^/]*",
+            "." => regex += r"\.",
+            _ if is_parameter => regex += &format!("(?<{name}>[^/]+)"),
+            _ => regex += token,
+        }
+        is_regex |= "([|+?\\".contains(first);
+        is_fixed &= !is_regex && !is_parameter && first != '*';
+        if is_fixed && first == '/' {
+            fixed = regex.len();
+        }
+    }
+    if path.starts_with('/') && (is_regex || path.contains('*') && Pattern::parse(&path).is_err()) {
+        let (prefix, rest) = regex.split_at(fixed);
+        return vec![match strips {
+            true => format!("~^{prefix}(?<{REST}>{rest})$"),
+            false => format!("~^{regex}$"),
+        }];
+    }
+    let empty = path.strip_suffix("/*").map(|above| format!("{above}/"));
+    [path].into_iter().chain(empty).collect()
+}
+
+/// A text that is equal for paths which differ only in their spelling, such as the names of parameters.
+pub(super) fn shape(path: &str) -> String {
+    match Pattern::parse(path) {
+        Ok(new) if new.regex.is_none() && !path.contains("${") => {
+            format!("{:?}", (new.segments, new.rest))
+        }
+        _ => path.to_owned(),
+    }
+}

@@ -1,0 +1,122 @@
+//! The routes of DGate 1 and 2: their parts and their order.
+
+use super::notes::Notes;
+use super::old::{Origin, part_name};
+use super::paths::{REST, of_one, of_two, shape};
+use super::table::{items, take, text};
+use crate::resource::pattern::route::Pattern;
+use serde_json::Value;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// The tag of the further parts of a route. It tells them from routes that only have such a name.
+pub(in crate::cli) const PART: &str = "split-route";
+
+/// Translates the paths of a route. It becomes several routes if `strip_path` cannot serve all of them.
+pub(super) fn split(mut new: Value, origin: Origin, at: &str, notes: &mut Notes) -> Vec<Value> {
+    if new["service"].is_null() {
+        take(&mut new, "strip_path");
+        take(&mut new, "preserve_host");
+    }
+    let strips = !new["strip_path"].is_null();
+    let paths = items(&new["paths"]).iter().flat_map(|old| match origin {
+        Origin::One => of_one(&text(old)),
+        Origin::Two => of_two(&text(old), strips),
+    });
+    // `strip_path` needs prefixes of the same length, and a `~` path has none.
+    let mut groups = BTreeMap::<(bool, usize), Vec<String>>::new();
+    let mut seen = HashSet::new();
+    for path in paths.filter(|path| seen.insert(shape(path))) {
+        if origin == Origin::One && strips && path.replace("${", "").contains('{') {
+            notes.add(at, "`strip_path` removes only the segments before a parameter or wildcard: `upstream_path` sets any other path");
+        }
+        let length = Pattern::parse(&path).map_or(0, |path| {
+            path.literal_prefix()
+                .trim_end_matches('/')
+                .matches('/')
+                .count()
+        });
+        let group = if strips {
+            (path.starts_with('~'), length)
+        } else {
+            (false, 0)
+        };
+        groups.entry(group).or_default().push(path);
+    }
+    if groups.is_empty() {
+        return vec![new];
+    }
+    if groups.len() > 1 {
+        let reason = format!(
+            "became {} routes, because `strip_path` needs prefixes of one length: the further ones have the tag `{PART}`, and names that end in `.part` and a number",
+            groups.len()
+        );
+        notes.add(at, &reason);
+    }
+    let parts = (1..).zip(groups).map(|(number, ((is_regex, _), paths))| {
+        let mut route = new.clone();
+        route["paths"] = paths.into();
+        if is_regex && origin == Origin::Two {
+            take(&mut route, "strip_path");
+            route["upstream_path"] = format!("/{{{REST}}}").into();
+        }
+        if number > 1 {
+            route["name"] = part_name(&text(&new["name"]), number).into();
+            let tags = items(&new["tags"]).iter().cloned();
+            route["tags"] = tags.chain([PART.into()]).collect();
+        }
+        route
+    });
+    parts.collect()
+}
+
+pub(in crate::cli) fn is_part(route: &Value) -> bool {
+    items(&route["tags"]).iter().any(|tag| tag == PART)
+}
+
+fn namespace(route: &Value) -> String {
+    route["namespace"].as_str().unwrap_or("default").to_owned()
+}
+
+/// Gives a part the next free number if another route has its name.
+pub(super) fn rename_parts(routes: &mut [Value]) {
+    let own = routes.iter().filter(|route| !is_part(route));
+    let mut taken: HashSet<_> = own
+        .map(|route| (namespace(route), text(&route["name"])))
+        .collect();
+    for part in routes.iter_mut().filter(|route| is_part(route)) {
+        let name = text(&part["name"]);
+        let whole = name.rsplit_once(".part").map_or(&*name, |(whole, _)| whole);
+        let mut names = (2..).map(|number| part_name(whole, number));
+        part["name"] = names
+            .find(|name| taken.insert((namespace(part), name.clone())))
+            .into();
+    }
+}
+
+/// In version 2, the first route won. A namespace gets that order as priorities if two routes are equal, which is now a
+/// conflict, or if it has a `~` path, which would win over earlier routes.
+pub(super) fn keep_order(routes: &mut [Value], notes: &mut Notes) {
+    let (mut seen, mut last) = (HashMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for route in routes.iter() {
+        let methods = items(&route["methods"]);
+        let overlaps = |other: &&[Value]| {
+            methods.is_empty() || other.is_empty() || other.iter().any(|one| methods.contains(one))
+        };
+        for path in items(&route["paths"]).iter().map(text) {
+            let earlier = seen.entry((namespace(route), shape(&path))).or_default();
+            if path.starts_with('~') || earlier.iter().any(overlaps) {
+                last.insert(namespace(route), 0_i64);
+            }
+            earlier.push(methods);
+        }
+    }
+    for route in routes {
+        if let Some(priority) = last.get_mut(&namespace(route)) {
+            *priority -= 1;
+            route["priority"] = (*priority).into();
+        }
+    }
+    for name in last.keys() {
+        notes.add(&format!("namespace {name}"), "it has equal paths or a `~` path, so its routes got a `priority` that lets the first one win");
+    }
+}
