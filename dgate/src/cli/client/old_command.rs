@@ -17,8 +17,8 @@ use super::{Client, fields, next, written};
 use crate::admin::endpoints::{APPLY, DELETE_RESOURCE, LIST_RESOURCES};
 use crate::admin::messages::{ApplyQuery, DeleteQuery, ListQuery};
 use crate::cli::translate::Notes;
-use crate::cli::translate::old::{self, Origin};
-use crate::cli::translate::routes::is_part;
+use crate::cli::translate::routes::{is_part, part_name};
+use crate::cli::translate::{Origin, old};
 use crate::config::text::read_argument;
 use crate::resource::Kind;
 
@@ -287,8 +287,8 @@ fn create(api: &Api, target: &Target, given: &Value, origin: Origin) -> Result<V
     let mut answer = send()?;
     // Parts of the previous route may still have paths of the new one.
     let is_taken = answer.status == StatusCode::CONFLICT;
-    if (is_taken || answer.is_success()) && delete_parts(api, target, parts.len() + 1)? && is_taken
-    {
+    let deleted = (is_taken || answer.is_success()) && delete_parts(api, target, parts.len() + 1)?;
+    if deleted && is_taken {
         answer = send()?;
     }
     let answer = answer.json();
@@ -325,7 +325,7 @@ fn part(api: &Api, target: &Target, number: usize) -> Result<Option<(Target, boo
     let (Kind::Route, [namespace, name]) = (target.kind, &segments[..]) else {
         return Ok(None);
     };
-    let key = format!("{namespace}/{}", old::part_name(name, number));
+    let key = format!("{namespace}/{}", part_name(name, number));
     let part = Target::parse(Kind::Route, &key)?;
     let answer = api.call(&part.get(), None)?;
     if answer.status == StatusCode::NOT_FOUND {

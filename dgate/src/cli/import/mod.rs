@@ -6,7 +6,7 @@ mod old;
 
 use super::client::{Failure, harmless, print};
 use super::translate::Notes;
-use super::translate::old::Origin;
+use super::translate::Origin;
 use super::words::Words;
 use super::{INVALID, check, complain};
 use crate::config::{self, escape_variables, to_yaml};

@@ -7,3 +7,10 @@ pub(super) mod routes;
 pub(super) mod table;
 
 pub(super) use notes::Notes;
+
+/// The version of DGate that something was written for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    One,
+    Two,
+}

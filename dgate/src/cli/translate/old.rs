@@ -1,20 +1,13 @@
 //! The resources of DGate 1 and 2. `dgate import` and `dgate-cli` share this translation.
 
 use super::notes::Notes;
-use super::routes;
 use super::table::Rule::{Data, To, Void, With};
 use super::table::{Table, items, put, take, text, translate};
+use super::{Origin, routes};
 use crate::config::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-
-/// The version that something was written for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Origin {
-    One,
-    Two,
-}
 
 const COMMON: &Table = &[
     ("name", With("name", names)),
@@ -211,11 +204,6 @@ fn service(new: &mut Value, at: &str, notes: &mut Notes) {
     {
         put(new, "retry.backoff.max", base);
     }
-}
-
-/// The name of a further part of a route, from number 2 on.
-pub(in crate::cli) fn part_name(name: &str, number: usize) -> String {
-    format!("{name}.part{number}")
 }
 
 /// A name in lower case. Variables keep their spelling.

@@ -1,7 +1,7 @@
 //! The routes of DGate 1 and 2: their parts and their order.
 
+use super::Origin;
 use super::notes::Notes;
-use super::old::{Origin, part_name};
 use super::paths::{REST, of_one, of_two, shape};
 use super::table::{items, take, text};
 use crate::resource::pattern::route::Pattern;
@@ -10,6 +10,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The tag of the further parts of a route. It tells them from routes that only have such a name.
 pub(in crate::cli) const PART: &str = "split-route";
+
+/// The name of a further part of a route, from number 2 on.
+pub(in crate::cli) fn part_name(name: &str, number: usize) -> String {
+    format!("{name}.part{number}")
+}
 
 /// Translates the paths of a route. It becomes several routes if `strip_path` cannot serve all of them.
 pub(super) fn split(mut new: Value, origin: Origin, at: &str, notes: &mut Notes) -> Vec<Value> {

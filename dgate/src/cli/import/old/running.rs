@@ -2,7 +2,8 @@
 
 use crate::cli::client::{Failure, harmless, tls};
 use crate::cli::translate::Notes;
-use crate::cli::translate::old::{KINDS, Origin, bundle, label};
+use crate::cli::translate::Origin;
+use crate::cli::translate::old::{KINDS, bundle, label};
 use crate::cli::translate::table::{items, take, text};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -1,7 +1,8 @@
 //! The configuration file of DGate 1 and 2.
 
 use crate::cli::translate::Notes;
-use crate::cli::translate::old::{KINDS, Origin, bundle, names, unless_false};
+use crate::cli::translate::Origin;
+use crate::cli::translate::old::{KINDS, bundle, names, unless_false};
 use crate::cli::translate::table::Rule::{Guard, Lost, To, Void, With};
 use crate::cli::translate::table::{Table, items, put, take, text, translate};
 use serde_json::{Value, json};
