@@ -74,6 +74,16 @@ test("the first function of the README adds its header", async (t) => {
   assert.match(await run("dgate module run hello.ts --request /page"), /x-hello: from \/page/);
 });
 
+test("the commands of the README serve its Hono application, and ask for a password", async (t) => {
+  const { block, folder, run, serve } = reader(t, "README.md");
+  folder.link("node_modules/hono", join(import.meta.dirname, "node_modules/hono"));
+  folder.write({ "app.ts": block("new Hono"), "password.txt": "the password of ann\n" });
+  await serve("dgate serve");
+  for (const part of ["put service blog", "put consumer ann", "put module app"]) await run(block(part));
+  assert.equal(await run("curl -s http://127.0.0.1:8080/app/users/7"), '{"id":"7"}');
+  assert.match(await run("dgate explain https://blog.example.com/"), /basic-auth/);
+});
+
 test("a first module runs, passes its tests, is served and changed", async (t) => {
   const { block, folder, run, serve } = reader(t, "docs/module-tutorial.md");
   const source = block("const greetings");

@@ -37,6 +37,8 @@ pub const INVALID: u8 = 78;
 ///
 /// Without a configuration, `dgate serve` runs the proxy on 127.0.0.1:8080 and the Admin API on 127.0.0.1:9080.
 /// `dgate serve --demo` adds example routes.
+///
+/// If a request fails, `dgate explain URL` shows where it goes, and `dgate logs` shows the cause.
 #[derive(Parser)]
 #[command(name = "dgate", version, max_term_width = 100)]
 struct Cli {
@@ -49,6 +51,8 @@ enum Command {
     /// Run the gateway
     ///
     /// For an application behind HTTPS: dgate serve --domain app.example.com --upstream 127.0.0.1:3000
+    ///
+    /// Its route is app/app. `dgate get plugin oidc` shows how to add a login to it.
     ///
     /// The configuration file is the first of: --config, $DGATE_CONFIG, ./dgate.{yaml,yml,json,toml},
     /// /etc/dgate/dgate.yaml. Variables such as DGATE_PROXY__LISTEN=0.0.0.0:80 override its fields.
@@ -86,6 +90,8 @@ enum Command {
     /// Each *.ts, *.js, *.tsx and *.jsx file is a module, except tests and *.d.ts. If the folder has a dgate.yaml (or .yml, .json,
     /// .toml), it is the configuration. Otherwise every module with a requestHandler or fetch gets the route
     /// /<module>/**. Modules that import other files or npm packages are bundled with esbuild.
+    ///
+    /// A module sees the whole path, so a Hono application in app.ts needs basePath("/app").
     ///
     /// If a new version has an error, the old one continues. The errors of modules are sent to clients.
     #[cfg(feature = "js")]

@@ -72,6 +72,8 @@ pub(super) enum Command {
     ///
     /// For example: dgate put service api urls=http://127.0.0.1:9000 timeouts.request=5s
     ///
+    /// A route sends requests to it: dgate put route api hosts=api.example.com service=api
+    ///
     /// Fields that are left out get their default. Use `dgate patch` to change some fields only.
     Put(write::Write),
     /// Change some fields of a resource
