@@ -76,6 +76,14 @@ soak MINUTES="60":
         --outfile="${CARGO_TARGET_DIR:-target}/soak.mjs"
     DGATE_BIN=${DGATE_BIN:-${CARGO_TARGET_DIR:-target}/release/dgate} node "${CARGO_TARGET_DIR:-target}/soak.mjs" {{ quote(MINUTES) }}
 
+# Compare CPU time and memory with nginx, HAProxy, njs and Lua; `just compare --help` lists the scenarios
+[positional-arguments]
+compare *ARGS:
+    @[ -d tests/node/node_modules ] || npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts >&2
+    @tests/node/node_modules/.bin/esbuild tests/compare/main.ts --bundle --platform=node --format=esm --log-level=warning \
+        --outfile="${CARGO_TARGET_DIR:-target}/compare.mjs"
+    @exec node "${CARGO_TARGET_DIR:-target}/compare.mjs" "$@"
+
 # Make the images of docs/dashboard.md, in five minutes
 screenshots:
     [ -n "${DGATE_BIN:-}" ] || cargo build --release --locked -p dgate
@@ -95,7 +103,7 @@ check-install: binary
 check-macos:
     CC_aarch64_apple_darwin=$PWD/dgate/dist/macos-cc cargo check --workspace --all-targets --locked --target aarch64-apple-darwin
 
-# Run the benchmarks of the packages; docs/performance.md describes how to measure the whole gateway
+# Run the benchmarks of the packages; `just compare` measures the whole gateway
 bench *ARGS:
     cargo bench --workspace --locked {{ ARGS }}
 
@@ -198,11 +206,15 @@ node:
     npm --prefix tests/node run lint
     tests/node/node_modules/.bin/biome ci --error-on-warnings --indent-style=space --line-width=120 \
         dgate/src/js/builtins/*/*.ts dgate/src/js/builtins/*.ts tests/modules \
-        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/kubernetes tests/soak tests/node/*.ts tests/node/clients/*.ts
+        dgate/src/admin/dashboard/page examples/monitoring/*.json tests/compare tests/kubernetes tests/soak \
+        tests/node/*.ts tests/node/clients/*.ts
     tests/node/node_modules/.bin/tsc -p dgate/src/admin/dashboard/page
     tests/node/node_modules/.bin/tsc -p tests/node
     tests/node/node_modules/.bin/tsc -p tests/soak
+    tests/node/node_modules/.bin/tsc -p tests/compare
     tests/node/node_modules/.bin/tsc -p dgate/src/js/builtins
+    tests/node/node_modules/.bin/esbuild tests/compare/compare.test.ts --bundle --platform=node --format=esm --log-level=warning \
+        | node --input-type=module --test-reporter=spec
     "${CARGO_TARGET_DIR:-target}/debug/dgate" module test tests/modules
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") npm --prefix tests/node test
 

@@ -1,0 +1,58 @@
+// The configuration and the command of DGate.
+
+import { type Fn, range, routePrefix, type Setup } from "./scenarios.ts";
+import type { Site } from "./site.ts";
+
+const functions = (upstream: string): Record<Fn, string> => ({
+  hello: `export const requestHandler = () => Response.json({ message: "hello" });`,
+  modify: `
+    export const requestModifier = (ctx) => { ctx.request.headers.set("X-Req", "1"); };
+    export const responseModifier = (ctx) => { ctx.response.headers.set("X-Res", "1"); };`,
+  compute: `
+    export async function requestHandler(ctx) {
+      const { items } = await ctx.request.json();
+      const list = items.map((x) => ({ id: x.id, w: x.v * 2 })).sort((a, b) => a.w - b.w);
+      return Response.json({ count: list.length, items: list });
+    }`,
+  fetch: `
+    export async function requestHandler() {
+      const answer = await (await fetch("http://${upstream}/hello")).json();
+      return Response.json({ ...answer, merged: true });
+    }`,
+});
+
+/** The resource with the number `n`, for each kind that a scenario has many of. */
+export const NUMBERED = {
+  route: (n: number) => ({ name: `r${n}`, paths: [`${routePrefix(n)}{id}`], service: "up" }),
+  consumer: (n: number) => ({ name: `c${n}`, credentials: [{ key: `the-key-of-the-consumer-${n}` }] }),
+};
+
+function routes({ fn, routes }: Setup): object[] {
+  if (routes) return range(routes).map(NUMBERED.route);
+  if (fn && fn !== "modify") return [{ name: "fn", paths: ["/fn"], modules: ["fn"] }];
+  return [{ name: "all", paths: ["/**"], service: "up", modules: fn ? ["fn"] : [] }];
+}
+
+/** `limits` are those of the module. */
+export function dgate(binary: string, site: Site, setup: Setup, limits?: object): string[] {
+  const { fn } = setup;
+  const permissions = fn === "fetch" ? { net: ["127.0.0.1"] } : undefined;
+  const configuration = {
+    version: 1,
+    log: setup.log ? undefined : { level: "warn", access: false },
+    proxy: {
+      workers: 1,
+      listen: [setup.h2 ? site.h2c : site.http],
+      tls: setup.tls ? { listen: [site.tls], cert_file: site.cert, key_file: site.key } : undefined,
+    },
+    admin: { listen: site.admin },
+    resources: {
+      services: [{ name: "up", urls: [`http://${site.upstream}`] }],
+      modules: fn ? [{ name: "fn", source: functions(site.upstream)[fn], permissions, limits }] : [],
+      routes: routes(setup),
+      consumers: range(setup.consumers ?? 0).map(NUMBERED.consumer),
+    },
+  };
+  // JSON is valid YAML. Most people use YAML, so its parser is part of the memory after the start.
+  return [binary, "serve", "-c", site.write("dgate.yaml", JSON.stringify(configuration, null, 1))];
+}

@@ -1,0 +1,32 @@
+// The functions of nginx with njs.
+
+function json(r, value) {
+  r.headersOut["Content-Type"] = "application/json";
+  r.return(200, JSON.stringify(value));
+}
+
+function hello(r) {
+  json(r, { message: "hello" });
+}
+
+function request() {
+  return "1";
+}
+
+function response(r) {
+  r.headersOut["X-Res"] = "1";
+}
+
+function compute(r) {
+  const list = JSON.parse(r.requestText)
+    .items.map((x) => ({ id: x.id, w: x.v * 2 }))
+    .sort((a, b) => a.w - b.w);
+  json(r, { count: list.length, items: list });
+}
+
+async function fetch(r) {
+  const answer = await r.subrequest("/hello");
+  json(r, Object.assign(JSON.parse(answer.responseText), { merged: true }));
+}
+
+export default { hello, request, response, compute, fetch };

@@ -1,0 +1,65 @@
+// The commands of wrk and h2load, and the parsers of their output.
+
+import type { Scenario } from "./scenarios.ts";
+import { origin, type Site } from "./site.ts";
+
+export const CONNECTIONS = 64;
+
+export interface Load {
+  command: string[];
+  /** Returns the number of requests in the output, and throws if one of them failed. */
+  parse(output: string): number;
+}
+
+function succeeded(requests: number, failed: number, output: string): number {
+  if (failed > 0) throw new Error(`requests failed:\n${output}`);
+  if (!(requests > 0)) throw new Error(`no request was completed:\n${output}`);
+  return requests;
+}
+
+/** wrk counts a redirect as a success. The check before the run excludes those. */
+export function parseWrk(output: string): number {
+  const errors = output.match(/^ *(Socket errors|Non-2xx or 3xx responses):/gm)?.length ?? 0;
+  return succeeded(Number(output.match(/(\d+) requests in /)?.[1]), errors, output);
+}
+
+export function parseH2load(output: string, protocol: string): number {
+  const count = (name: string) => Number(output.match(new RegExp(`(\\d+) ${name}\\b`))?.[1]);
+  const failed = ["failed", "errored", "timeout", "3xx", "4xx", "5xx"].filter((name) => count(name) !== 0).length;
+  const requests = succeeded(count("succeeded"), failed, output);
+  if (!output.includes(`Application protocol: ${protocol}\n`)) throw new Error(`${protocol} was not used:\n${output}`);
+  return requests;
+}
+
+/** A script with `request` slows wrk down, so only several paths get one. */
+function wrkScript({ body, paths }: Scenario): string | undefined {
+  if (body) return `wrk.method = "POST"\nwrk.headers["Content-Type"] = "application/json"\nwrk.body = [==[${body}]==]`;
+  if (paths.length === 1) return undefined;
+  return `
+    local requests, n = { "${paths.join('", "')}" }, 0
+    function init() for i, path in ipairs(requests) do requests[i] = wrk.format("GET", path) end end
+    function request() n = n % #requests + 1; return requests[n] end`;
+}
+
+function h2load(site: Site, scenario: Scenario, length: string): Load {
+  const { h2, tls, body, paths } = scenario;
+  const clients = h2 ? ["-c8", "-m16"] : ["--h1", `-c${CONNECTIONS}`];
+  const post = body ? ["-d", site.write("body", body), "-H", "Content-Type: application/json"] : [];
+  return {
+    command: ["h2load", "-t1", ...clients, length, ...post, ...paths.map((path) => origin(site, scenario) + path)],
+    parse: (output) => parseH2load(output, h2 ? (tls ? "h2" : "h2c") : "http/1.1"),
+  };
+}
+
+export function forSeconds(site: Site, scenario: Scenario, seconds: number): Load {
+  if (scenario.h2) return h2load(site, scenario, `-D${seconds}`);
+  const script = wrkScript(scenario);
+  const options = ["-t1", `-c${CONNECTIONS}`, `-d${seconds}s`, "--timeout", "5s"];
+  if (script) options.push("-s", site.write("load.lua", script));
+  return { command: ["wrk", ...options, origin(site, scenario) + scenario.paths[0]], parse: parseWrk };
+}
+
+/** wrk cannot stop after a number of requests. */
+export function forRequests(site: Site, scenario: Scenario, requests: number): Load {
+  return h2load(site, scenario, `-n${requests}`);
+}

@@ -1,0 +1,128 @@
+// One run: it starts the upstream and a gateway, checks the response, measures, and stops both.
+
+import { copyFileSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { check } from "./check.ts";
+import { dgate, NUMBERED } from "./dgate.ts";
+import { CONNECTIONS, forRequests, forSeconds, type Load } from "./load.ts";
+import { PEERS, upstream } from "./peers.ts";
+import { type Program, run, start, stopAll } from "./processes.ts";
+import { isNoisy, type Result } from "./report.ts";
+import { type Gateway, GET, range, type Scenario } from "./scenarios.ts";
+import { createSite, origin, type Site } from "./site.ts";
+import { coreTime, cpuTime, pssMiB, waitForQuiet } from "./usage.ts";
+
+export interface Options {
+  binary: string;
+  seconds: number;
+  /** With this, callgrind counts the instructions of so many requests, and saves its profiles in the folder. */
+  callgrind?: { requests: number; profiles: string };
+  folder: string;
+  loadCore: number;
+  gatewayCore: number;
+}
+
+/** So many resources are created at a time, and then deleted, so that their number stays about the same. */
+const BATCH = 20;
+/** Callgrind is about 50 times slower, also for the limits of a module. */
+const CALLGRIND = { limits: { cpu: "20s" }, timeout: 3600 };
+
+interface Run extends Options {
+  site: Site;
+  scenario: Scenario;
+  server: Program;
+}
+
+async function send({ loadCore, site }: Run, load: Load, timeout: number): Promise<number> {
+  return load.parse(await run(load.command, loadCore, site.folder, timeout));
+}
+
+/** Returns the gateway's CPU time during `work`, which returns how many things it has done. */
+async function timed({ server, gatewayCore }: Run, work: () => Promise<number>) {
+  const now = () => ({ ...cpuTime(server.pid), ...coreTime(gatewayCore), wall: performance.now() * 1000 });
+  const before = now();
+  const count = await work();
+  const after = now();
+  const spent = (name: keyof typeof before) => after[name] - before[name];
+  const noisy = isNoisy(spent("wall"), spent("total"), spent("busy"), spent("stolen"));
+  return { count, total: spent("total"), user: spent("user"), noisy };
+}
+
+async function requests(it: Run): Promise<Result> {
+  const load = (seconds: number) => send(it, forSeconds(it.site, it.scenario, seconds), seconds + 30);
+  await load(1);
+  const { count, total, user, noisy } = await timed(it, () => load(it.seconds));
+  return { figures: { cpu: total / count, user: user / count }, noisy };
+}
+
+async function memory({ server }: Run): Promise<Result> {
+  await setTimeout(1000);
+  return { figures: { memory: pssMiB(server.pid) } };
+}
+
+async function changes(it: Run, kind: keyof typeof NUMBERED): Promise<Result> {
+  const batch = range(BATCH).map((n) => NUMBERED[kind]((it.scenario[`${kind}s`] ?? 0) + n));
+  const callAll = async (method: "PUT" | "DELETE") => {
+    for (const resource of batch) {
+      const url = `http://${it.site.admin}/api/v1/${kind}/default/${resource.name}`;
+      const body = method === "PUT" ? JSON.stringify(resource) : undefined;
+      const response = await fetch(url, { method, body, signal: AbortSignal.timeout(30_000) });
+      const text = await response.text();
+      if (!response.ok) throw new Error(`${method} ${url}: ${response.status} ${text}`);
+    }
+    return BATCH;
+  };
+  let creating = 0;
+  const { count, noisy } = await timed(it, async () => {
+    let created = 0;
+    for (const end = Date.now() + it.seconds * 1000; Date.now() < end; created += BATCH) {
+      creating += (await timed(it, () => callAll("PUT"))).total;
+      await callAll("DELETE");
+    }
+    return created;
+  });
+  return { figures: { change: creating / count / 1000 }, noisy };
+}
+
+/** Subtracts a short load from a long one, so that the new connections and their handshakes do not count. */
+async function instructions(it: Run, requests: number, profiles: string): Promise<Result> {
+  const { site, scenario, server, loadCore } = it;
+  const dump = ["vgdb", `--vgdb-prefix=${site.folder}/vgdb`, `--pid=${server.pid}`, "dump"];
+  const short = 8 * CONNECTIONS;
+  // Each dump writes the next file, and sets the counters to zero. The first load is the warm-up.
+  for (const count of [short, short, short + requests]) {
+    await send(it, forRequests(site, scenario, count), CALLGRIND.timeout);
+    await run(dump, loadCore, site.folder, 60);
+  }
+  const file = (n: number) => join(site.folder, `callgrind.out.${n}`);
+  const total = (n: number) => Number(readFileSync(file(n), "utf8").match(/^totals: (\d+)/m)?.[1]);
+  mkdirSync(profiles, { recursive: true });
+  copyFileSync(file(3), join(profiles, `${scenario.name}.callgrind`));
+  return { figures: { instructions: (total(3) - total(2)) / requests } };
+}
+
+function command(gateway: Gateway, site: Site, scenario: Scenario, { binary, callgrind }: Options): string[] {
+  if (gateway !== "DGate") return PEERS[gateway](site, scenario);
+  if (!callgrind) return dgate(binary, site, scenario);
+  const options = ["-q", "--tool=callgrind", "--callgrind-out-file=callgrind.out", `--vgdb-prefix=${site.folder}/vgdb`];
+  return ["valgrind", ...options, ...dgate(binary, site, scenario, CALLGRIND.limits)];
+}
+
+export async function measure(gateway: Gateway, scenario: Scenario, options: Options): Promise<Result> {
+  const { loadCore, gatewayCore, callgrind } = options;
+  const { measures } = scenario;
+  if (!callgrind && measures !== "memory") await waitForQuiet([loadCore, gatewayCore]);
+  const site = await createSite(options.folder);
+  try {
+    await check(start(upstream(site), loadCore, site.folder), `http://${site.upstream}`, site, GET);
+    const server = start(command(gateway, site, scenario, options), gatewayCore, site.folder);
+    await check(server, origin(site, scenario), site, scenario);
+    const it = { ...options, site, scenario, server };
+    if (callgrind) return await instructions(it, callgrind.requests, callgrind.profiles);
+    return await (measures === "request" ? requests(it) : measures === "memory" ? memory(it) : changes(it, measures));
+  } finally {
+    await stopAll();
+    rmSync(site.folder, { recursive: true, force: true, maxRetries: 5 });
+  }
+}

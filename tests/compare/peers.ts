@@ -1,0 +1,118 @@
+// The configurations and the commands of the peers and of the upstream.
+//
+// Each has one worker, keeps its connections on both sides, and writes no body to disk.
+
+import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { type Fn, HELLO, LARGE, type Peer, range, routePrefix, type Setup } from "./scenarios.ts";
+import type { Site } from "./site.ts";
+import { LUA_MODULES, NJS_MODULES, nginxModule } from "./tools.ts";
+
+/** `just` runs in the root of the repository. */
+const FUNCTIONS = resolve("tests/compare/functions");
+const PASS = "proxy_pass http://up;";
+
+function nginx(site: Site, name: string, modules: string[], http: string): string[] {
+  const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+  const configuration = `
+    ${modules.map((module) => `load_module ${nginxModule(module)};`).join("\n")}
+    ${process.getuid?.() === 0 ? "user root;" : ""}
+    daemon off; worker_processes 1; worker_rlimit_nofile 20000; pid ${name}.pid; error_log stderr warn;
+    events { worker_connections 10000; }
+    http {
+      ${temporary.map((kind) => `${kind}_temp_path ${name}-${kind};`).join("\n")}
+      access_log off; sendfile on; tcp_nopush on; tcp_nodelay on; client_body_buffer_size 32k;
+      keepalive_timeout 600s; keepalive_requests 1000000000; default_type application/octet-stream;
+      open_file_cache max=16 inactive=600s; open_file_cache_valid 600s;
+      ${http}
+    }`;
+  return ["nginx", "-p", site.folder, "-e", "stderr", "-c", site.write(`${name}.conf`, configuration)];
+}
+
+export function upstream(site: Site): string[] {
+  site.write("100k.bin", LARGE);
+  const server = `
+    server {
+      listen ${site.upstream} backlog=4096;
+      location / { default_type application/json; add_header X-Seen $http_x_req; return 200 '${HELLO}'; }
+      location = /consume {
+        content_by_lua_block { ngx.req.read_body() ngx.header["Content-Length"] = 2 ngx.print("ok") }
+      }
+      location = /100k.bin { root .; }
+    }`;
+  return nginx(site, "upstream", LUA_MODULES, server);
+}
+
+function nginxGateway(site: Site, modules: string[], locations: string, http = ""): string[] {
+  const server = `
+    upstream up { server ${site.upstream}; keepalive 256; keepalive_requests 1000000000; keepalive_timeout 600s; }
+    proxy_http_version 1.1; proxy_set_header Connection "";
+    proxy_buffers 16 16k; proxy_max_temp_file_size 0;
+    server {
+      listen ${site.http} backlog=4096;
+      listen ${site.h2c} http2 backlog=4096;
+      listen ${site.tls} ssl http2 backlog=4096;
+      ssl_certificate ${site.cert}; ssl_certificate_key ${site.key}; ssl_protocols TLSv1.2 TLSv1.3;
+      ${locations}
+    }`;
+  return nginx(site, "gateway", modules, http + server);
+}
+
+function plain(site: Site, { log, routes }: Setup): string[] {
+  const locations = (routes ? range(routes).map(routePrefix) : ["/"]).map((path) => `location ${path} { ${PASS} }`);
+  return nginxGateway(site, [], `${log ? "access_log access.log;" : ""} ${locations.join("\n")}`);
+}
+
+/** `modify` has the directives around a proxied request, and `respond` those of the other functions. */
+function functionLocations(fn: Fn | undefined, modify: string, respond: string): string {
+  if (fn === "modify") return `location / { ${modify} ${PASS} }`;
+  return `location /fn { ${respond} } ${fn === "fetch" ? `location = /hello { internal; ${PASS} }` : ""}`;
+}
+
+function njs(site: Site, { fn }: Setup): string[] {
+  // A location with its own proxy_set_header inherits none, so it repeats Connection.
+  const modify = `proxy_set_header X-Req $x_req; proxy_set_header Connection ""; js_header_filter fn.response;`;
+  const http = `js_path "${FUNCTIONS}"; js_import fn from fn.js; js_set $x_req fn.request;`;
+  return nginxGateway(site, NJS_MODULES, functionLocations(fn, modify, `js_content fn.${fn};`), http);
+}
+
+function lua(site: Site, { fn }: Setup): string[] {
+  const call = (phase: string, name?: string) => `${phase}_by_lua_block { require("fn").${name}() }`;
+  const modify = `${call("rewrite", "request")} ${call("header_filter", "response")}`;
+  const http = `lua_package_path "${FUNCTIONS}/?.lua;;";`;
+  return nginxGateway(site, LUA_MODULES, functionLocations(fn, modify, call("content", fn)), http);
+}
+
+function haproxy(site: Site, { routes = 0 }: Setup): string[] {
+  const pem = site.write("haproxy.pem", readFileSync(site.cert, "utf8") + readFileSync(site.key, "utf8"));
+  const lines = range(routes).map((n) => `${routePrefix(n)} up\n`);
+  const map = site.write("routes.map", lines.join(""));
+  const configuration = `
+    global
+      nbthread 1
+      maxconn 9000
+    defaults
+      mode http
+      timeout connect 5s
+      timeout client 600s
+      timeout server 600s
+      timeout http-keep-alive 600s
+      http-reuse always
+    frontend gateway
+      bind ${site.http} backlog 4096
+      bind ${site.tls} ssl crt ${pem} alpn h2,http/1.1 backlog 4096
+      bind ${site.h2c} proto h2 backlog 4096
+      ${routes ? `use_backend %[path,map_beg(${map},none)]` : "default_backend up"}
+    backend up
+      server s1 ${site.upstream}
+    backend none
+      http-request deny deny_status 404\n`;
+  return ["haproxy", "-db", "-f", site.write("haproxy.cfg", configuration)];
+}
+
+export const PEERS: Record<Peer, (site: Site, setup: Setup) => string[]> = {
+  nginx: plain,
+  HAProxy: haproxy,
+  njs,
+  Lua: lua,
+};

@@ -1,0 +1,93 @@
+// What is measured: the requests, the responses that they must get, and the peers that take part.
+
+export type Peer = "nginx" | "HAProxy" | "njs" | "Lua";
+export type Gateway = "DGate" | Peer;
+export type Fn = "hello" | "modify" | "compute" | "fetch";
+
+/** What a gateway is configured to do. Without fields, it sends every path to the upstream. */
+export interface Setup {
+  log?: boolean;
+  tls?: boolean;
+  h2?: boolean;
+  fn?: Fn;
+  routes?: number;
+  consumers?: number;
+}
+
+export interface Scenario extends Setup {
+  name: string;
+  about: string;
+  /** The CPU time of a request, the memory after the start, or the CPU time of a new resource of this kind. */
+  measures: "request" | "memory" | "route" | "consumer";
+  peers: Peer[];
+  /** The load requests these paths in turn. */
+  paths: string[];
+  /** The body of a POST. */
+  body?: string;
+  /** The body of the response: a text, or an object for JSON. */
+  response: string | object;
+  responseHeaders?: Record<string, string>;
+}
+
+export const HELLO =
+  '{"message":"hello from upstream","service":"hello","version":1,"tags":["a","b","c"],"padding":"xxxx"}';
+export const LARGE = "0123456789abcdef".repeat(6400);
+
+export const range = (length: number) => Array.from({ length }, (_, n) => n);
+export const routePrefix = (n: number) => `/route/${String(n).padStart(4, "0")}/items/`;
+
+/** About 2 KiB of JSON, in a fixed scrambled order. */
+const ITEMS = range(100).map((id) => ({ id, v: (id * 7919) % 1000 }));
+const SORTED = ITEMS.map(({ id, v }) => ({ id, w: v * 2 })).sort((a, b) => a.w - b.w);
+
+function proxy(name: string, about: string, more: Partial<Scenario> = {}): Scenario {
+  return { name, about, measures: "request", peers: ["nginx", "HAProxy"], paths: ["/hello"], response: HELLO, ...more };
+}
+
+function fn(fn: Fn, about: string, more: Partial<Scenario>): Scenario {
+  return proxy(`fn-${fn}`, about, { fn, peers: ["njs", "Lua"], paths: ["/fn"], ...more });
+}
+
+function change(measures: "route" | "consumer", among: number): Scenario {
+  const setup = measures === "route" ? { routes: among, paths: [`${routePrefix(0)}42`] } : { consumers: among };
+  const about = `a new ${measures} among ${among.toLocaleString("en")}`;
+  return proxy(`new-${measures}-${among}`, about, { measures, peers: [], ...setup });
+}
+
+export const GET = proxy("get", "GET of 101 bytes");
+
+export const SCENARIOS: Scenario[] = [
+  GET,
+  proxy("get-logged", "GET with an access log", { log: true, peers: ["nginx"] }),
+  proxy("routes", "GET with 1,000 routes", {
+    routes: 1000,
+    // These are spread over the table, and include the last route.
+    paths: range(100).map((n) => `${routePrefix(999 - ((n * 617) % 1000))}42`),
+  }),
+  proxy("post-10k", "POST of 10 KiB", { paths: ["/consume"], body: "x".repeat(10240), response: "ok" }),
+  proxy("get-100k", "GET of 100 KiB", { paths: ["/100k.bin"], response: LARGE }),
+  proxy("tls", "GET over TLS 1.3", { tls: true }),
+  proxy("h2", "GET over HTTP/2 with TLS", { tls: true, h2: true }),
+  proxy("h2c", "GET over HTTP/2 without TLS", { h2: true }),
+  fn("hello", "a function responds with JSON", { response: { message: "hello" } }),
+  fn("modify", "functions change request and response", {
+    paths: ["/hello"],
+    responseHeaders: { "x-seen": "1", "x-res": "1" },
+  }),
+  fn("compute", "a function parses, maps and sorts 100 items", {
+    body: JSON.stringify({ items: ITEMS }),
+    response: { count: 100, items: SORTED },
+  }),
+  fn("fetch", "a function fetches JSON and responds", { response: { ...JSON.parse(HELLO), merged: true } }),
+  proxy("memory", "memory after the start", { measures: "memory" }),
+  proxy("memory-routes", "memory with 5,000 routes", {
+    measures: "memory",
+    peers: [],
+    routes: 5000,
+    paths: [`${routePrefix(4999)}42`],
+  }),
+  change("route", 100),
+  change("route", 10_000),
+  change("consumer", 100),
+  change("consumer", 10_000),
+];

@@ -1,0 +1,49 @@
+// The folder, the ports and the certificate of one run.
+
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { join } from "node:path";
+import { range, type Setup } from "./scenarios.ts";
+
+export interface Site {
+  folder: string;
+  /** Addresses such as `127.0.0.1:40123`. */
+  http: string;
+  tls: string;
+  h2c: string;
+  admin: string;
+  upstream: string;
+  cert: string;
+  key: string;
+  /** Writes a file in the folder, and returns its path. */
+  write(name: string, text: string): string;
+}
+
+/** All ports are held at once, so that they differ. */
+async function freeAddresses(count: number): Promise<string[]> {
+  const servers = range(count).map(() => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(servers.map((server) => once(server, "listening")));
+  const addresses = servers.map((server) => `127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  return addresses;
+}
+
+export async function createSite(parent: string): Promise<Site> {
+  const folder = mkdtempSync(join(parent, "run-"));
+  const [http = "", tls = "", h2c = "", admin = "", upstream = ""] = await freeAddresses(5);
+  const request = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost
+    -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -keyout key.pem -out cert.pem`;
+  execFileSync("openssl", request.split(/\s+/), { cwd: folder, stdio: "pipe" });
+  const write = (name: string, text: string) => {
+    writeFileSync(join(folder, name), text);
+    return join(folder, name);
+  };
+  return { folder, http, tls, h2c, admin, upstream, cert: `${folder}/cert.pem`, key: `${folder}/key.pem`, write };
+}
+
+/** Where the requests of a scenario go. */
+export function origin(site: Site, { tls, h2 }: Setup): string {
+  return tls ? `https://${site.tls}` : `http://${h2 ? site.h2c : site.http}`;
+}

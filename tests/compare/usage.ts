@@ -1,0 +1,55 @@
+// Reads the cores, CPU times and memory from /proc. Times are in µs.
+
+import { readFileSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+import { range } from "./scenarios.ts";
+
+/** /proc counts in hundredths of a second, whatever the tick of the kernel is. */
+const TICK = 10_000;
+
+const read = (path: string) => readFileSync(`/proc/${path}`, "utf8");
+const sum = (values: number[]) => values.reduce((total, value) => total + value, 0);
+
+export function allowedCores(): number[] {
+  const list = read("self/status").match(/^Cpus_allowed_list:\s*(\S+)/m)?.[1] ?? "";
+  return list.split(",").flatMap((part) => {
+    const [first = 0, last = first] = part.split("-").map(Number);
+    return range(last + 1).slice(first);
+  });
+}
+
+/** A gateway's process and its workers. nginx starts those from its only thread. */
+function family(pid: number): number[] {
+  return [pid, ...(read(`${pid}/task/${pid}/children`).match(/\d+/g) ?? []).map(Number)];
+}
+
+export function cpuTime(pid: number): { total: number; user: number } {
+  const stats = family(pid).map((member) =>
+    read(`${member}/stat`)
+      .replace(/^.*\) /s, "")
+      .split(" "),
+  );
+  const field = (index: number) => sum(stats.map((fields) => Number(fields[index]))) * TICK;
+  return { total: field(11) + field(12), user: field(11) };
+}
+
+/** PSS counts a page that several processes share in equal parts. */
+export function pssMiB(pid: number): number {
+  return sum(family(pid).map((member) => Number(read(`${member}/smaps_rollup`).match(/^Pss:\s*(\d+)/m)?.[1]))) / 1024;
+}
+
+/** The time in which any process used a core, and the time that the hypervisor took from it. */
+export function coreTime(core: number): { busy: number; stolen: number } {
+  const line = read("stat").match(new RegExp(`^cpu${core} (.*)`, "m"))?.[1] ?? "";
+  const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0, steal = 0] = line.split(" ").map(Number);
+  return { busy: (user + nice + system + irq + softirq) * TICK, stolen: steal * TICK };
+}
+
+/** Waits until the cores are 90 % idle, for at most five seconds. */
+export async function waitForQuiet(cores: number[]): Promise<void> {
+  for (const _ of range(10)) {
+    const before = cores.map((core) => coreTime(core).busy);
+    await setTimeout(500);
+    if (cores.every((core, n) => coreTime(core).busy - (before[n] ?? 0) < 50_000)) return;
+  }
+}
