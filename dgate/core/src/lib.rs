@@ -15,6 +15,8 @@ pub mod alive;
 pub mod batch;
 pub mod body;
 #[doc(hidden)]
+pub mod buckets;
+#[doc(hidden)]
 pub mod buffer;
 mod cache_overrides;
 pub mod consumer;

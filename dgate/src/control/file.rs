@@ -68,24 +68,27 @@ impl Control {
         globals: Option<Globals>,
         dry_run: bool,
     ) -> Result<Applied, Rejection> {
-        let read = read_bundle(bundle).map_err(Rejection::Invalid)?;
-        let items_for = |state: &State| {
-            let item = |(spec, pointer): &(Spec, String)| Item {
+        // A retry reads the bundle again. A copy for it would stay in memory while the change is compiled.
+        let items_for = |state: &State| -> Result<_, Rejection> {
+            let item = |(spec, pointer): (Spec, String)| Item {
                 key: spec.key(),
-                spec: spec.clone(),
-                pointer: pointer.clone(),
-                digest: digest(state, spec.key().kind, bundle.at(pointer)),
+                digest: digest(state, spec.key().kind, bundle.at(&pointer)),
+                spec,
+                pointer,
             };
-            let mut items: Vec<_> = read.iter().map(item).collect();
-            let withheld = self.withhold(state, &mut items);
-            withheld.map(|withheld| (items, withheld))
+            let read = read_bundle(bundle).map_err(Rejection::Invalid)?;
+            let is_empty = read.is_empty();
+            let mut items: Vec<_> = read.into_iter().map(item).collect();
+            let withheld = self.withhold(state, &mut items)?;
+            Ok((items, withheld, is_empty))
         };
         let log = self.ledger.log();
         if let Some(log) = log.filter(|log| log.has_state() && !dry_run) {
             // A lagging state lacks the revisions that show a file to be outdated.
-            if *self.ledger.file() != list(&items_for(&self.committed())?.0) {
+            let (items, _, is_empty) = items_for(&self.committed())?;
+            if *self.ledger.file() != list(&items) {
                 log.catch_up()?;
-            } else if globals.is_none() && !read.is_empty() {
+            } else if globals.is_none() && !is_empty {
                 // The start with an unchanged file needs no majority. Only the warning depends on this.
                 let _ = log.catch_up();
             }
@@ -93,7 +96,7 @@ impl Control {
         let mut tries = 1;
         loop {
             let current = self.committed();
-            let (items, withheld) = items_for(&current)?;
+            let (items, withheld, _) = items_for(&current)?;
             let former = self.ledger.former_file();
             let mut outdated = match log {
                 Some(_) if former.is_none() => {
@@ -110,6 +113,7 @@ impl Control {
             };
             let taken = self.taken(&current, &ops)?;
             let declares = Arc::new(list(&items));
+            drop(items);
             let mut declaration = Declaration {
                 declares: declares.clone(),
                 dropped,

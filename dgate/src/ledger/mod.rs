@@ -524,5 +524,8 @@ fn scan(
 }
 
 fn to_bytes<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).expect("strings, numbers, lists and maps with string keys")
+    let bytes =
+        serde_json::to_vec(value).expect("strings, numbers, lists and maps with string keys");
+    // A store in memory keeps the vector, and an allocator may keep the spare half of one that shrinks.
+    bytes.as_slice().to_vec()
 }

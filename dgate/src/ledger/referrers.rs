@@ -13,29 +13,29 @@ pub(super) fn referrers(state: &State, key: &Key) -> Vec<Key> {
         Kind::Module => &[Kind::Route],
         _ => &[],
     };
-    let all = kinds.iter().flat_map(|kind| state.of_kind(*kind));
+    let all = kinds
+        .iter()
+        .flat_map(|kind| state.of_kind_in(*kind, &key.namespace));
     all.filter(|(_, stored)| refers(&stored.spec, key))
         .map(|(key, _)| key.clone())
         .collect()
 }
 
-/// Whether a resource or document refers to another resource of its namespace, or belongs to it.
+/// Whether a resource or document of the same namespace refers to another resource, or belongs to it.
 fn refers(spec: &Spec, key: &Key) -> bool {
-    let from = spec.key();
-    from.namespace == key.namespace
-        && match (key.kind, spec) {
-            (Kind::Namespace, _) => from.kind != Kind::Namespace,
-            (Kind::Service, Spec::Route(route)) => route.service.as_deref() == Some(&key.name),
-            (Kind::Service, Spec::Service(service)) => fallback(service) == Some(&key.name),
-            (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
-            (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
-            (Kind::Collection | Kind::Secret, _) if in_env(spec).any(|named| named == *key) => true,
-            (Kind::Secret, spec) => {
-                let named = format!("${{secret:{}}}", key.name);
-                texts_with_secrets(spec).any(|text| text.contains(&named))
-            }
-            _ => false,
+    match (key.kind, spec) {
+        (Kind::Namespace, _) => !matches!(spec, Spec::Namespace(_)),
+        (Kind::Service, Spec::Route(route)) => route.service.as_deref() == Some(&key.name),
+        (Kind::Service, Spec::Service(service)) => fallback(service) == Some(&key.name),
+        (Kind::Module, Spec::Route(route)) => route.modules.contains(&key.name),
+        (Kind::Collection, Spec::Document(document)) => document.collection == key.name,
+        (Kind::Collection | Kind::Secret, _) if in_env(spec).any(|named| named == *key) => true,
+        (Kind::Secret, spec) => {
+            let named = format!("${{secret:{}}}", key.name);
+            texts_with_secrets(spec).any(|text| text.contains(&named))
         }
+        _ => false,
+    }
 }
 
 /// The secrets and collections in the `env` of a module or a route.

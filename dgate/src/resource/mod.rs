@@ -26,6 +26,7 @@ mod route;
 mod secret;
 mod sensitive;
 mod service;
+mod shared_map;
 mod state;
 mod timestamp;
 
@@ -51,6 +52,7 @@ pub use net::{NetPermission, NetPermissionError};
 pub use route::{Route, TrailingSlash};
 pub use secret::{MAX_SECRET, Secret};
 pub use service::{Balancing, Endpoint, LoadBalancer, Service};
+pub(crate) use shared_map::SharedMap;
 pub use state::{DigestKey, State, Stored};
 pub(crate) use state::{FileDigest, Holder, Owner};
 pub(crate) use timestamp::rfc3339;

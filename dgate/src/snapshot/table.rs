@@ -3,6 +3,7 @@
 use super::matcher::Matchers;
 use super::router::{HostRouter, Match, Methods};
 use super::{CompiledRoute, path, stack};
+use crate::resource::SharedMap;
 use dgate_core::Request;
 use dgate_core::plugin::Plugged;
 use http::{HeaderMap, Method, header};
@@ -11,7 +12,10 @@ use std::sync::Arc;
 pub(super) struct Table {
     pub(super) namespace: Arc<str>,
     pub(super) router: HostRouter<Arc<CompiledRoute>>,
-    pub(super) routes: Vec<Arc<CompiledRoute>>,
+    /// The routes of the configuration, by name.
+    pub(super) declared: SharedMap<Arc<str>, Arc<CompiledRoute>>,
+    /// The routes of the program.
+    pub(super) own: Vec<Arc<CompiledRoute>>,
     /// The plugins that decide alone, of the namespace or global, for errors of requests without a route.
     pub(super) first: Vec<Plugged>,
     /// The outer layers for these errors.
@@ -41,6 +45,12 @@ impl Lookup<'_> {
 type Found<'t, 'p> = Match<'t, 'p, Arc<CompiledRoute>>;
 
 impl Table {
+    /// All routes, with those that redirect to them.
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Arc<CompiledRoute>> {
+        let all = self.declared.values().chain(&self.own);
+        all.flat_map(|route| [route].into_iter().chain(&route.redirect))
+    }
+
     /// `host` replaces that of the request.
     #[inline]
     pub(super) fn lookup<'a>(

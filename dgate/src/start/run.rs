@@ -133,7 +133,10 @@ impl Builder {
                 "with --demo, the storage is not used: all changes are lost when this process ends"
             );
         }
+        // This copy stays until the end, and does not need the resources.
+        let resources = loaded.config.resources.take();
         let config = loaded.config.clone();
+        loaded.config.resources = resources;
         let (base, source) = (loaded.base_dir.clone(), loaded.source.clone());
         #[cfg(feature = "cluster")]
         let pending = Pending::new(config.cluster.is_some().then(|| loaded.clone()).into());

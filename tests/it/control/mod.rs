@@ -8,6 +8,7 @@ mod concurrent;
 mod disk;
 mod documents;
 mod folder;
+mod incremental;
 mod ledger;
 mod restart;
 mod restorable;

@@ -19,6 +19,7 @@ const CORE: &[&[&str]] = &[
         "alive",
         "batch",
         "body",
+        "buckets",
         "buffer",
         "cache_overrides",
         "consumer",

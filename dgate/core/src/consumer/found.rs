@@ -2,9 +2,9 @@
 
 use super::identity::Identity;
 use super::{BasicCredential, Consumer, Credential};
+use crate::buckets::Buckets;
 use crate::metrics::ConsumerMetrics;
 use http::HeaderValue;
-use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 /// Identifies a credential in the map. API keys are found by a hash with a secret seed and compared only if it matches,
 /// so the time of a search reveals nothing about them.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(PartialEq, Eq)]
 enum LookupKey {
     Key([u64; 2]),
     Username(String),
@@ -36,11 +36,27 @@ impl LookupKey {
     fn of_key(key: &[u8], random: &RandomState) -> Self {
         Self::Key([0, 1].map(|half: u8| random.hash_one((half, key))))
     }
+
+    fn hash(&self, random: &RandomState) -> u64 {
+        match self {
+            Self::Key([half, _]) => *half,
+            Self::Username(text) | Self::Issuer(text) | Self::HmacId(text) => random.hash_one(text),
+        }
+    }
 }
 
-/// The position of a credential.
+/// A consumer with its identity and counters.
+struct Known {
+    consumer: Consumer,
+    identity: Arc<Identity>,
+    metrics: ConsumerMetrics,
+}
+
+/// A credential of a consumer.
 struct Entry {
-    consumer: usize,
+    lookup: LookupKey,
+    known: Arc<Known>,
+    /// Its index in the credentials.
     credential: usize,
     id: Option<HeaderValue>,
     /// The time at which it expires.
@@ -55,25 +71,33 @@ impl Entry {
     }
 }
 
+/// The first password among these credentials, in the order of the consumers' names.
+fn first_password<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Option<Arc<Entry>> {
+    let passwords = entries.filter(|entry| matches!(entry.lookup, LookupKey::Username(_)));
+    passwords
+        .min_by_key(|&entry| (&entry.known.consumer.name, entry.credential))
+        .cloned()
+}
+
 /// The consumers of a namespace, indexed by their credentials.
 #[derive(Default)]
 pub struct Consumers {
-    all: Vec<Consumer>,
-    /// The identities for exchanges, in the order of `all`.
-    identities: Vec<Arc<Identity>>,
-    /// In the same order.
-    metrics: Vec<ConsumerMetrics>,
-    names: HashMap<String, usize>,
-    found: HashMap<LookupKey, Entry>,
+    names: Buckets<Arc<Known>>,
+    found: Buckets<Arc<Entry>>,
     random: RandomState,
-    any_password: Option<(usize, usize)>,
+    /// The result of [`first_password`] for all credentials.
+    any_password: Option<Arc<Entry>>,
 }
 
 impl fmt::Debug for Consumers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.all.iter().map(|consumer| &consumer.name))
-            .finish()
+        let mut names: Vec<_> = self
+            .names
+            .values()
+            .map(|known| &known.consumer.name)
+            .collect();
+        names.sort();
+        names.fmt(f)
     }
 }
 
@@ -85,7 +109,6 @@ pub struct Found<'a> {
     pub consumer: &'a Consumer,
     /// The credential.
     pub credential: &'a Credential,
-    identity: &'a Arc<Identity>,
     entry: &'a Entry,
 }
 
@@ -126,31 +149,74 @@ impl Consumers {
     /// # Errors
     /// All duplicate credentials.
     pub fn renewed(&self, all: Vec<Consumer>) -> Result<Self, Vec<Duplicate>> {
-        let (mut found, random) = (HashMap::new(), self.random.clone());
+        let empty = Self {
+            random: self.random.clone(),
+            ..Self::default()
+        };
+        empty.with(all, self)
+    }
+
+    /// A copy without the `removed` consumers and with the `added` ones. It shares all others with the original.
+    ///
+    /// # Errors
+    /// Duplicate credentials.
+    #[doc(hidden)]
+    pub fn changed(&self, removed: &[&str], added: Vec<Consumer>) -> Result<Self, Vec<Duplicate>> {
+        let mut next = Self {
+            names: self.names.clone(),
+            found: self.found.clone(),
+            random: self.random.clone(),
+            any_password: self.any_password.clone(),
+        };
+        for name in removed {
+            let known = next.set_known(name, None);
+            for credential in known.iter().flat_map(|known| &known.consumer.credentials) {
+                next.set_entry(&LookupKey::of(credential, &self.random), None);
+            }
+        }
+        let is_gone = |entry: &Arc<Entry>| next.known(&entry.known.consumer.name).is_none();
+        if self.any_password.as_ref().is_some_and(is_gone) {
+            next.any_password = first_password(next.found.values());
+        }
+        next.with(added, self)
+    }
+
+    /// Adds consumers. They take over their counters and times of use from those `before`.
+    fn with(mut self, added: Vec<Consumer>, before: &Self) -> Result<Self, Vec<Duplicate>> {
         let mut duplicates = Vec::new();
-        let mut any_password = None;
-        for (who, consumer) in all.iter().enumerate() {
+        for consumer in added {
+            let known = Arc::new(Known {
+                identity: Arc::new(Identity {
+                    name: consumer.name.clone(),
+                    groups: consumer.groups.clone(),
+                    metadata: consumer.metadata.clone(),
+                    ..Identity::default()
+                }),
+                metrics: before
+                    .metrics_of(&consumer.name)
+                    .cloned()
+                    .unwrap_or_default(),
+                consumer,
+            });
+            let consumer = &known.consumer;
             for (at, credential) in consumer.credentials.iter().enumerate() {
-                if matches!(credential, Credential::Basic(_)) {
-                    any_password = any_password.or(Some((who, at)));
-                }
-                let (id, lookup) = (credential.id(), LookupKey::of(credential, &random));
-                let before = self.found.get(&lookup).filter(|entry| {
-                    let known = &self.all[entry.consumer];
-                    known.name == consumer.name
-                        && known.credentials[entry.credential] == *credential
+                let (id, lookup) = (credential.id(), LookupKey::of(credential, &self.random));
+                let same = before.entry(&lookup).filter(|entry| {
+                    let old = &entry.known.consumer;
+                    old.name == consumer.name && old.credentials[entry.credential] == *credential
                 });
-                let entry = Entry {
-                    consumer: who,
+                let entry = Arc::new(Entry {
+                    lookup,
+                    known: known.clone(),
                     credential: at,
                     expires_at: consumer.expires_at.get(&id).copied(),
                     id: HeaderValue::from_maybe_shared(bytes::Bytes::from_owner(id.text)).ok(),
-                    used: before.map(|entry| entry.used.clone()).unwrap_or_default(),
-                };
-                if let Some(first) = found.insert(lookup, entry) {
-                    let first: &Consumer = &all[first.consumer];
+                    used: same.map(|entry| entry.used.clone()).unwrap_or_default(),
+                });
+                self.any_password = first_password(self.any_password.iter().chain([&entry]));
+                if let Some(first) = self.set_entry(&entry.lookup, Some(entry.clone())) {
                     duplicates.push(Duplicate {
-                        first: first.name.clone(),
+                        first: first.known.consumer.name.clone(),
                         second: consumer.name.clone(),
                         at,
                         what: match credential {
@@ -162,59 +228,68 @@ impl Consumers {
                     });
                 }
             }
+            self.set_known(&consumer.name, Some(known.clone()));
         }
-        if !duplicates.is_empty() {
-            return Err(duplicates);
+        match duplicates.is_empty() {
+            true => Ok(self),
+            false => Err(duplicates),
         }
-        let identity = |consumer: &Consumer| {
-            Arc::new(Identity {
-                name: consumer.name.clone(),
-                groups: consumer.groups.clone(),
-                metadata: consumer.metadata.clone(),
-                ..Identity::default()
-            })
-        };
-        let metrics = |new: &Consumer| self.metrics_of(&new.name).cloned().unwrap_or_default();
-        let names = all.iter().enumerate();
-        Ok(Self {
-            identities: all.iter().map(identity).collect(),
-            metrics: all.iter().map(metrics).collect(),
-            names: names.map(|(at, c)| (c.name.clone(), at)).collect(),
-            all,
-            found,
-            random,
-            any_password,
+    }
+
+    fn known(&self, name: &str) -> Option<&Arc<Known>> {
+        self.names.find(self.random.hash_one(name), |known| {
+            known.consumer.name == name
         })
+    }
+
+    fn set_known(&mut self, name: &str, known: Option<Arc<Known>>) -> Option<Arc<Known>> {
+        self.names.set(
+            self.random.hash_one(name),
+            |old| old.consumer.name == name,
+            known,
+        )
+    }
+
+    fn entry(&self, lookup: &LookupKey) -> Option<&Arc<Entry>> {
+        self.found
+            .find(lookup.hash(&self.random), |entry| entry.lookup == *lookup)
+    }
+
+    fn set_entry(&mut self, lookup: &LookupKey, entry: Option<Arc<Entry>>) -> Option<Arc<Entry>> {
+        self.found.set(
+            lookup.hash(&self.random),
+            |old| old.lookup == *lookup,
+            entry,
+        )
     }
 
     /// Whether there are no consumers.
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.names.is_empty()
     }
 
     fn find(&self, lookup: &LookupKey) -> Option<Found<'_>> {
-        let entry = self.found.get(lookup).filter(|entry| !entry.is_expired())?;
-        let consumer = self.all.get(entry.consumer)?;
+        let entry = self.entry(lookup).filter(|entry| !entry.is_expired())?;
+        let consumer = &entry.known.consumer;
         Some(Found {
             consumer,
             credential: consumer.credentials.get(entry.credential)?,
-            identity: self.identities.get(entry.consumer)?,
             entry,
         })
     }
 
     pub(crate) fn metrics_of(&self, name: &str) -> Option<&ConsumerMetrics> {
-        self.metrics.get(*self.names.get(name)?)
+        Some(&self.known(name)?.metrics)
     }
 
     /// Finds a consumer by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Identity>> {
-        self.identities.get(*self.names.get(name)?)
+        Some(&self.known(name)?.identity)
     }
 
     /// The time at which a credential was last used since the start of the process, to the second.
     pub fn last_used(&self, credential: &Credential) -> Option<SystemTime> {
-        let entry = self.found.get(&LookupKey::of(credential, &self.random))?;
+        let entry = self.entry(&LookupKey::of(credential, &self.random))?;
         match entry.used.load(Relaxed) {
             0 => None,
             seconds => SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds)),
@@ -223,10 +298,8 @@ impl Consumers {
 
     /// Whether this is the API key of a consumer and has expired. [`by_key`](Self::by_key) does not find such keys.
     pub fn has_expired(&self, key: impl AsRef<[u8]>) -> bool {
-        let entry = self
-            .found
-            .get(&LookupKey::of_key(key.as_ref(), &self.random));
-        entry.is_some_and(Entry::is_expired)
+        let entry = self.entry(&LookupKey::of_key(key.as_ref(), &self.random));
+        entry.is_some_and(|entry| entry.is_expired())
     }
 
     /// Finds a consumer by API key.
@@ -245,8 +318,8 @@ impl Consumers {
     /// The password of any consumer. It is verified for unknown user names, so that these take the same time as known
     /// ones.
     pub fn any_password(&self) -> Option<&BasicCredential> {
-        let (who, at) = self.any_password?;
-        match self.all.get(who)?.credentials.get(at)? {
+        let entry = self.any_password.as_ref()?;
+        match entry.known.consumer.credentials.get(entry.credential)? {
             Credential::Basic(basic) => Some(basic),
             _ => None,
         }
@@ -266,7 +339,7 @@ impl Consumers {
 impl Found<'_> {
     /// The consumer as the exchange stores it.
     pub fn identity(&self) -> Arc<Identity> {
-        self.identity.clone()
+        self.entry.known.identity.clone()
     }
 
     /// The text of [`Credential::id`], if it is valid in a header.

@@ -6,7 +6,7 @@ mod rollouts;
 pub(crate) use owner::{Holder, Owner};
 
 use super::rollout::Rollout;
-use super::{Key, Kind, Spec, rfc3339};
+use super::{Key, Kind, SharedMap, Spec, rfc3339};
 use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use time::OffsetDateTime;
+
+/// The number of bytes that the state hash collects before it hashes them.
+const HASHED_AT_ONCE: usize = 8 << 10;
 
 /// The key for digests of sensitive values in the state hash. Without it, nobody can verify guesses against the hash.
 #[derive(Clone, Default)]
@@ -31,7 +34,7 @@ impl fmt::Debug for DigestKey {
 #[derive(Clone, Debug, Default)]
 pub struct State {
     revision: u64,
-    resources: BTreeMap<Key, Arc<Stored>>,
+    resources: SharedMap<Key, Arc<Stored>>,
     rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     digest_key: DigestKey,
 }
@@ -140,11 +143,35 @@ impl State {
         self.resources.get(key)
     }
 
+    /// The state's own copy of a key, if it has the resource.
+    pub(crate) fn key(&self, key: &Key) -> Option<&Key> {
+        self.resources.get_key_value(key).map(|(key, _)| key)
+    }
+
     /// All resources of a kind, in key order.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Arc<Stored>)> {
         self.resources
-            .range(Key::new(kind, "", "")..)
+            .iter_from(&Key::new(kind, "", ""))
             .take_while(move |(key, _)| key.kind == kind)
+    }
+
+    /// The resources of a kind in one namespace, in key order.
+    pub(crate) fn of_kind_in(
+        &self,
+        kind: Kind,
+        namespace: &str,
+    ) -> impl Iterator<Item = (&Key, &Arc<Stored>)> {
+        let from = self.resources.iter_from(&Key::new(kind, namespace, ""));
+        from.take_while(move |(key, _)| key.kind == kind && key.namespace == namespace)
+    }
+
+    /// The keys of the resources that differ in a `newer` state, in order, each with its old version.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        newer: &'a Self,
+    ) -> impl Iterator<Item = (&'a Key, Option<&'a Arc<Stored>>)> {
+        let found = self.resources.differences(&newer.resources, Arc::ptr_eq);
+        found.into_iter().map(|(key, old, _)| (key, old))
     }
 
     /// All resources, in key order.
@@ -157,13 +184,21 @@ impl State {
     /// configurations on gateways with the same digest key, or without sensitive fields.
     pub fn hash(&self) -> String {
         let mut hash = Sha256::new();
-        let mut before = "[";
-        for stored in self.resources.values() {
-            hash.update(before);
-            hash.update(&*stored.canonical);
-            before = ",";
+        // The texts are scattered in memory. Short loops let the processor load several of them at once.
+        let texts: Vec<&str> = self.resources.values().map(|s| &*s.canonical).collect();
+        let mut block = vec![b'['];
+        for (at, text) in texts.iter().enumerate() {
+            if at > 0 {
+                block.push(b',');
+            }
+            block.extend_from_slice(text.as_bytes());
+            if block.len() >= HASHED_AT_ONCE {
+                hash.update(&block);
+                block.clear();
+            }
         }
-        hash.update(if before == "[" { "[]" } else { "]" });
+        block.push(b']');
+        hash.update(&block);
         HEXLOWER.encode(&hash.finalize())
     }
 

@@ -4,65 +4,65 @@ use super::{Kept, ProblemKind, Run};
 use crate::resource::{Key, Kind, Spec, Stored};
 use dgate_core::consumer::{Consumer, Consumers};
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The consumers of a namespace with the resources from which they were compiled.
-#[derive(Clone)]
-pub(super) struct KeptConsumers {
-    stored: Vec<Arc<Stored>>,
-    ready: Arc<Consumers>,
+fn consumer_of(stored: &Stored) -> Option<Consumer> {
+    let Spec::Consumer(spec) = &stored.spec else {
+        return None;
+    };
+    let credentials = spec.credentials.clone().unwrap_or_default();
+    let mut consumer = Consumer::new(&*spec.name, credentials);
+    consumer.expires_at = spec.expiries().collect();
+    consumer.groups.clone_from(&spec.groups);
+    consumer.metadata = Json::Object(spec.metadata.clone());
+    Some(consumer)
 }
 
 impl Run<'_> {
-    /// Compiles the consumers of all namespaces, and reuses unchanged ones.
+    /// Updates the index of each namespace with the consumers that have changed since the last compilation.
     pub(super) fn consumers(&mut self) {
-        let mut by_namespace: BTreeMap<&str, Vec<Arc<Stored>>> = BTreeMap::new();
-        for (key, stored) in self.state.of_kind(Kind::Consumer) {
-            let of_namespace = by_namespace.entry(&key.namespace).or_default();
-            of_namespace.push(stored.clone());
+        let (state, nothing) = (self.state, Kept::default());
+        let old = self.old.unwrap_or(&nothing);
+        let mut changed: BTreeMap<&str, Vec<&Key>> = BTreeMap::new();
+        for (key, _) in old.state.differences(state) {
+            if key.kind == Kind::Consumer {
+                changed.entry(&key.namespace).or_default().push(key);
+            }
         }
-        for (namespace, stored) in by_namespace {
-            self.namespace_of(&stored[0].spec.key());
-            let known = self.old.and_then(|old| old.consumers.get(namespace));
-            let ready = match known {
-                Some(known) if super::secrets::same(&known.stored, &stored) => known.ready.clone(),
-                known => self.find_by_credentials(namespace, &stored, known),
+        self.kept.consumers.clone_from(&old.consumers);
+        for (namespace, keys) in changed {
+            let known = self.kept.consumers.remove(namespace).unwrap_or_default();
+            if state.of_kind_in(Kind::Consumer, namespace).next().is_none() {
+                continue;
+            }
+            let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
+            let added = keys.iter().filter_map(|key| consumer_of(state.get(key)?));
+            let index = match known.changed(&names, added.collect()) {
+                Ok(index) => Arc::new(index),
+                Err(_) => self.duplicates(namespace),
             };
-            let kept = KeptConsumers { stored, ready };
-            self.kept.consumers.insert(namespace.to_owned(), kept);
+            self.kept.consumers.insert(namespace.to_owned(), index);
+        }
+        let namespaces: BTreeSet<_> = self.kept.consumers.keys().cloned().collect();
+        for namespace in namespaces {
+            if let Some((first, _)) = state.of_kind_in(Kind::Consumer, &namespace).next() {
+                self.namespace_of(first);
+            }
         }
     }
 
-    fn find_by_credentials(
-        &mut self,
-        namespace: &str,
-        stored: &[Arc<Stored>],
-        known: Option<&KeptConsumers>,
-    ) -> Arc<Consumers> {
-        let all = stored.iter().filter_map(|stored| match &stored.spec {
-            Spec::Consumer(spec) => {
-                let credentials = spec.credentials.clone().unwrap_or_default();
-                let mut consumer = Consumer::new(&*spec.name, credentials);
-                consumer.expires_at = spec.expiries().collect();
-                consumer.groups.clone_from(&spec.groups);
-                consumer.metadata = Json::Object(spec.metadata.clone());
-                Some(consumer)
-            }
-            _ => None,
-        });
-        let ready = match known {
-            Some(known) => known.ready.renewed(all.collect()),
-            None => Consumers::new(all.collect()),
-        };
-        ready.map(Arc::new).unwrap_or_else(|duplicates| {
-            for duplicate in duplicates {
-                let key = Key::new(Kind::Consumer, namespace, &*duplicate.second);
-                let pointer = format!("/credentials/{}", duplicate.at);
-                self.problem(&key, pointer, duplicate.to_string(), ProblemKind::Conflict);
-            }
-            Arc::default()
-        })
+    /// Reports duplicate credentials at the consumer with the later name, whichever of the two has changed. Returns an
+    /// empty index.
+    fn duplicates(&mut self, namespace: &str) -> Arc<Consumers> {
+        let all = self.state.of_kind_in(Kind::Consumer, namespace);
+        let all = Consumers::new(all.filter_map(|(_, stored)| consumer_of(stored)).collect());
+        for duplicate in all.err().into_iter().flatten() {
+            let key = Key::new(Kind::Consumer, namespace, &*duplicate.second);
+            let pointer = format!("/credentials/{}", duplicate.at);
+            self.problem(&key, pointer, duplicate.to_string(), ProblemKind::Conflict);
+        }
+        Arc::default()
     }
 
     /// The consumers of a namespace. `None` if it has none.
@@ -74,7 +74,6 @@ impl Run<'_> {
 impl Kept {
     /// The consumers of a namespace.
     pub(in crate::snapshot) fn consumers_of(&self, namespace: &str) -> Option<&Arc<Consumers>> {
-        let kept = self.consumers.get(namespace)?;
-        Some(&kept.ready)
+        self.consumers.get(namespace)
     }
 }

@@ -5,6 +5,7 @@ use super::super::domain::DomainPattern;
 use super::super::matcher::{Matchers, PatternError};
 use super::super::router::{Entry, Methods, Pattern};
 use super::Run;
+use super::routes::KeptRoute;
 use crate::config::join;
 use crate::resource::pattern::route::Rest;
 use crate::resource::{self, Key, TrailingSlash};
@@ -84,7 +85,12 @@ impl Matching {
 
 impl Run<'_> {
     /// Parses the fields of a route. Invalid parts are reported and left out.
-    pub(super) fn matching(&mut self, key: &Key, spec: &resource::Route) -> Matching {
+    pub(super) fn matching(
+        &mut self,
+        key: &Key,
+        spec: &resource::Route,
+        kept: &KeptRoute,
+    ) -> Matching {
         let mut methods = if spec.methods.is_empty() {
             Methods::all()
         } else {
@@ -109,8 +115,8 @@ impl Run<'_> {
             self.invalid(key, "/paths", resource::Route::NEEDS_PATHS);
         }
         let hosts = self.parsed(key, "/hosts", &spec.hosts, DomainPattern::parse);
-        let mut paths = match self.known_paths(key, spec) {
-            Some(known) => known,
+        let mut paths = match &kept.paths {
+            Some(known) => known.to_vec(),
             None => self.parsed(key, "/paths", &spec.effective_paths(), Pattern::parse),
         };
         // Without its hosts, the route would conflict with others.
@@ -125,12 +131,6 @@ impl Run<'_> {
             priority: spec.priority,
             trailing_slash: spec.trailing_slash,
         }
-    }
-
-    /// The paths of a route that has compiled. Parsing them again would compile their regular expressions at each change.
-    fn known_paths(&self, key: &Key, spec: &resource::Route) -> Option<Vec<Pattern>> {
-        let paths = &self.kept.routes.get(&key.namespace)?.get(&key.name)?.paths;
-        (paths.len() == spec.effective_paths().len()).then(|| paths.to_vec())
     }
 
     fn parsed<T>(

@@ -1,7 +1,8 @@
 //! Compiles a state to a snapshot. Validates everything that depends on more than one resource. Unchanged parts of the
-//! previous snapshot are reused, with their connections and the state of their plugins.
+//! previous snapshot are reused, with their connections and the state of their plugins. [`changes`] finds the others.
 
 mod certificates;
+mod changes;
 mod consumers;
 mod env;
 mod errors;
@@ -24,9 +25,10 @@ use super::extractors::OfRoute;
 use super::router::Pattern;
 use super::{CompiledRoute, Site, Snapshot, Table};
 use crate::config::{PluginUse, Within};
-use crate::resource::{self, Key, Kind, Spec, State, Stored};
+use crate::resource::{self, Key, Kind, SharedMap, Spec, State, Stored};
 use certificates::KeptCertificate;
-use consumers::KeptConsumers;
+use changes::Changes;
+use dgate_core::consumer::Consumers;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
@@ -39,13 +41,13 @@ pub(crate) use matching::Matching;
 pub(super) use modules::Hookless;
 use modules::KeptModules;
 pub use modules::Warning;
-use plugins::KeptPlugin;
+use plugins::KeptPlugins;
 #[cfg(feature = "admin")]
 pub(super) use plugins::Placed;
 pub(crate) use rollouts::Unfit;
-use routes::KeptRoute;
+use routes::Routes;
 use services::KeptService;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// The global settings that are compiled into routes.
@@ -132,15 +134,22 @@ pub enum ProblemKind {
 #[derive(Clone, Default)]
 pub(super) struct Kept {
     generation: u64,
+    /// The state from which they were compiled.
+    state: State,
+    /// Whether some parts come from the candidate of a rollout, and so do not match `state`.
+    is_mixed: bool,
     tables: HashMap<String, Arc<Table>>,
-    services: HashMap<String, HashMap<String, KeptService>>,
+    services: HashMap<String, SharedMap<Arc<str>, KeptService>>,
     modules: HashMap<String, KeptModules>,
     pub(super) hookless: Vec<Hookless>,
-    consumers: HashMap<String, KeptConsumers>,
+    consumers: HashMap<String, Arc<Consumers>>,
     certificates: HashMap<Key, KeptCertificate>,
-    routes: HashMap<String, HashMap<String, KeptRoute>>,
-    plugins: HashMap<(Option<Key>, usize), KeptPlugin>,
-    unlikely: Vec<Warning>,
+    routes: HashMap<String, Routes>,
+    plugins: KeptPlugins,
+    /// Only for the resources that have warnings.
+    unlikely: SharedMap<Key, Vec<Warning>>,
+    /// The notices about the hosts and paths of routes.
+    unreachable: SharedMap<Key, Vec<(Warning, String)>>,
     /// The warnings with a JSON pointer in their resource.
     pub(super) notices: Vec<(Warning, String)>,
 }
@@ -241,16 +250,22 @@ impl Compiler {
         old: Option<&Kept>,
         live: Option<&Kept>,
     ) -> Result<Snapshot, Vec<Problem>> {
+        let nothing = Kept::default();
+        // A candidate has only a part of the state.
+        let base = old.filter(|old| live.is_none() && old.is_base_for(state, self.generation));
+        let base = base.unwrap_or(&nothing);
+        let changes = &Changes::since(base, state);
         let mut run = Run {
             compiler: self,
             state,
+            changes,
             old,
             live,
             paired: HashSet::new(),
             kept: Kept {
                 generation: self.generation,
-                unlikely: unlikely::warnings(self, state),
-                ..Kept::default()
+                state: state.clone(),
+                ..base.without(changes)
             },
             problems: Vec::new(),
             failed: HashSet::new(),
@@ -274,32 +289,40 @@ impl Kept {
         modules
             .chain(self.certificates.values().flat_map(|c| &c.warnings))
             .chain(self.hookless.iter().map(|h| &h.warning))
-            .chain(&self.unlikely)
+            .chain(self.unlikely.values().flatten())
             .chain(self.notices.iter().map(|(warning, _)| warning))
             .chain(services.flat_map(|s| &s.warnings))
     }
 }
 
-/// A compiled route with its resource.
-type Declared<'a> = (Arc<CompiledRoute>, &'a resource::Route, &'a Key);
-
 /// A single compilation.
 struct Run<'a> {
     compiler: &'a Compiler,
     state: &'a State,
+    changes: &'a Changes<'a>,
     old: Option<&'a Kept>,
     /// The live version, if this is a candidate.
     live: Option<&'a Kept>,
     /// The plugins of `live` that have a changed version.
     paired: HashSet<(Option<Key>, usize)>,
+    /// It starts with the parts that the changes do not affect.
     kept: Kept,
     problems: Vec<Problem>,
     /// Plugins that cannot be created, by the owner and index of their use.
     failed: HashSet<(Option<Key>, usize)>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    /// The resources of a kind that this compilation looks at.
+    fn changed(&self, kind: Kind) -> impl Iterator<Item = (&'a Key, &'a Arc<Stored>)> + use<'a> {
+        let (state, changes) = (self.state, self.changes);
+        changes
+            .of_kind(kind)
+            .filter_map(move |key| Some((key, state.get(key)?)))
+    }
+
     fn snapshot(&mut self) -> Option<Snapshot> {
+        self.unlikely();
         let global = self.plugins(None, &self.compiler.globals.plugins, &Setup::default());
         self.consumers();
         for kind in [Kind::Secret, Kind::Collection] {
@@ -307,7 +330,7 @@ impl Run<'_> {
                 self.namespace_of(key);
             }
         }
-        for (key, stored) in self.state.of_kind(Kind::Service) {
+        for (key, stored) in self.changed(Kind::Service) {
             let Spec::Service(spec) = &stored.spec else {
                 continue;
             };
@@ -315,29 +338,25 @@ impl Run<'_> {
             self.service(key, stored, spec);
         }
         self.modules();
-        let mut tables: BTreeMap<&str, Vec<Declared>> = BTreeMap::new();
-        for (key, stored) in self.state.of_kind(Kind::Route) {
-            let Spec::Route(spec) = &stored.spec else {
-                continue;
-            };
-            // A route that does not compile keeps its paths, so that errors and conflicts in them are found too.
-            let route = self.route(key, stored, spec, &global);
-            let route = route.unwrap_or_else(|| Arc::new(CompiledRoute::placeholder()));
-            tables
-                .entry(&key.namespace)
-                .or_default()
-                .push((route, spec, key));
+        for (key, stored) in self.changed(Kind::Route) {
+            if let Spec::Route(spec) = &stored.spec {
+                self.route(key, stored, spec, &global);
+            }
         }
+        self.kept
+            .hookless
+            .sort_by(|a, b| a.warning.key.cmp(&b.warning.key));
         self.unused_plugins();
         self.check_references();
-        for (key, _) in self.state.of_kind(Kind::Namespace) {
-            tables.entry(&key.name).or_default();
-        }
-        if !self.compiler.own.is_empty() {
-            tables.entry("default").or_default();
-        }
-        for (namespace, routes) in tables {
-            self.table(namespace, routes, &global);
+        let namespaces = self
+            .state
+            .of_kind(Kind::Namespace)
+            .map(|(key, _)| key.name.clone());
+        let mut namespaces: BTreeSet<_> =
+            namespaces.chain(self.kept.routes.keys().cloned()).collect();
+        namespaces.extend((!self.compiler.own.is_empty()).then(|| "default".to_owned()));
+        for namespace in &namespaces {
+            self.table(namespace, &global);
         }
         let domains = self.domains()?;
         self.kept.notices = self.notices(&domains.sites);

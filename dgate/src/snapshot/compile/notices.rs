@@ -21,23 +21,30 @@ fn notice(key: &Key, pointer: String, detail: String) -> Notice {
 }
 
 impl Run<'_> {
-    pub(super) fn notices(&self, sites: &DomainTable<Site>) -> Vec<Notice> {
-        let mut found = self.notices_of_plugins();
-        let with_domain: BTreeSet<_> = self
-            .state
-            .of_kind(Kind::Domain)
-            .map(|(key, _)| &key.namespace)
-            .collect();
-        for (key, stored) in self.state.of_kind(Kind::Route) {
-            if let Spec::Route(route) = &stored.spec {
-                found.extend(unreachable(
-                    key,
-                    route,
-                    sites,
-                    with_domain.contains(&key.namespace),
-                ));
+    pub(super) fn notices(&mut self, sites: &DomainTable<Site>) -> Vec<Notice> {
+        let (state, changes) = (self.state, self.changes);
+        let mut keys: Vec<_> = changes.of_kind(Kind::Route).collect();
+        // Domains decide which hosts reach a route.
+        if changes.of_kind(Kind::Domain).next().is_some() {
+            self.kept.unreachable = Default::default();
+            keys = state.of_kind(Kind::Route).map(|(key, _)| key).collect();
+        }
+        let domains = state.of_kind(Kind::Domain);
+        let with_domain: BTreeSet<_> = domains.map(|(key, _)| &key.namespace).collect();
+        for key in keys {
+            let found = match state.get(key).map(|stored| &stored.spec) {
+                Some(Spec::Route(route)) => {
+                    unreachable(key, route, sites, with_domain.contains(&key.namespace))
+                }
+                _ => Vec::new(),
+            };
+            match found.is_empty() {
+                true => drop(self.kept.unreachable.remove(key)),
+                false => self.kept.unreachable.insert(key.clone(), found),
             }
         }
+        let mut found = self.notices_of_plugins();
+        found.extend(self.kept.unreachable.values().flatten().cloned());
         found.sort_by(|(a, a_pointer), (b, b_pointer)| {
             (&a.key, a_pointer).cmp(&(&b.key, b_pointer))
         });
@@ -47,14 +54,14 @@ impl Run<'_> {
 
     fn notices_of_plugins(&self) -> Vec<Notice> {
         let (mut found, global) = (Vec::new(), Key::globals());
-        for ((owner, at), plugin) in &self.kept.plugins {
+        for ((owner, at), plugin) in self.kept.plugins.declaring() {
             let key = owner.as_ref().unwrap_or(&global);
             let applies = |(name, exists): &(String, bool)| {
                 let route = self
                     .kept
                     .routes
                     .get(&key.namespace)
-                    .and_then(|routes| routes.get(&key.name));
+                    .and_then(|routes| routes.get(&*key.name));
                 key.kind == Kind::Route
                     && route
                         .is_some_and(|kept| kept.route.info.parameters.contains(name) == *exists)

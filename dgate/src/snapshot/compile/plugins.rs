@@ -4,13 +4,76 @@ use super::super::stack::Outer;
 use super::secrets::Revealed;
 use super::{Run, Snapshot};
 use crate::config::{Node, PluginUse, join, validate_hiding};
-use crate::resource::{Key, Kind, Spec};
+use crate::resource::{Key, Kind, SharedMap, Spec};
 use dgate_core::handover::Handover;
 use dgate_core::plugin::{AdminHandler, Declarations, FieldError, Plugged, Setup};
 use std::sync::Arc;
 
+/// The place of a plugin: the resource that lists it, unless it is global, and its index there.
+type Slot = (Option<Key>, usize);
+
+/// The plugins by their places.
+#[derive(Clone, Default)]
+pub(super) struct KeptPlugins {
+    all: SharedMap<Slot, Arc<KeptPlugin>>,
+    /// Those with references or notices. Each compilation reads them.
+    declaring: SharedMap<Slot, Arc<KeptPlugin>>,
+}
+
+impl KeptPlugins {
+    pub(super) fn get(&self, slot: &Slot) -> Option<&Arc<KeptPlugin>> {
+        self.all.get(slot)
+    }
+
+    pub(super) fn get_key_value(&self, slot: &Slot) -> Option<(&Slot, &Arc<KeptPlugin>)> {
+        self.all.get_key_value(slot)
+    }
+
+    pub(super) fn declaring(&self) -> impl Iterator<Item = (&Slot, &Arc<KeptPlugin>)> {
+        self.declaring.iter()
+    }
+
+    pub(super) fn insert(&mut self, slot: Slot, plugin: Arc<KeptPlugin>) {
+        if self
+            .get(&slot)
+            .is_some_and(|known| Arc::ptr_eq(known, &plugin))
+        {
+            return;
+        }
+        let declared = &plugin.declared;
+        match declared.services.is_empty()
+            && declared.consumers.is_empty()
+            && declared.notices.is_empty()
+        {
+            true => drop(self.declaring.remove(&slot)),
+            false => self.declaring.insert(slot.clone(), plugin.clone()),
+        }
+        self.all.insert(slot, plugin);
+    }
+
+    fn all_of(&self, owner: Option<&Key>) -> impl Iterator<Item = (&Slot, &Arc<KeptPlugin>)> {
+        let from = self.all.iter_from(&(owner.cloned(), 0));
+        from.take_while(move |((known, _), _)| known.as_ref() == owner)
+    }
+
+    pub(super) fn remove_all_of(&mut self, owner: Option<&Key>) {
+        let slots: Vec<_> = self.all_of(owner).map(|(slot, _)| slot.clone()).collect();
+        for slot in &slots {
+            self.all.remove(slot);
+            self.declaring.remove(slot);
+        }
+    }
+
+    /// Replaces the plugins of a resource with those that it has in `other`.
+    pub(super) fn take_from(&mut self, other: &Self, owner: &Key) {
+        self.remove_all_of(Some(owner));
+        for (slot, plugin) in other.all_of(Some(owner)) {
+            self.insert(slot.clone(), plugin.clone());
+        }
+    }
+}
+
 /// A plugin with the configuration from which it was created.
-#[derive(Clone)]
 pub(super) struct KeptPlugin {
     pub(super) usage: PluginUse,
     plugged: Plugged,
@@ -23,10 +86,9 @@ pub(super) struct KeptPlugin {
 impl Snapshot {
     /// The Admin endpoints of a plugin: those of its first instance in the live version that has some.
     pub(crate) fn admin_handler(&self, plugin: &str) -> Option<AdminHandler> {
-        let instances = self.kept.plugins.iter();
-        let (_, first) = instances
-            .filter(|(_, kept)| kept.usage.name == plugin && kept.declared.admin.is_some())
-            .min_by_key(|(slot, _)| *slot)?;
+        let mut instances = self.kept.plugins.all.values();
+        let first =
+            instances.find(|kept| kept.usage.name == plugin && kept.declared.admin.is_some())?;
         first.declared.admin.clone()
     }
 }
@@ -93,7 +155,7 @@ impl Run<'_> {
                 .or_else(|| self.moved(owner, uses, usage));
             let kept = match known {
                 Some(kept) => Some(kept.clone()),
-                None => self.plug(owner, at, usage, setup, &revealed),
+                None => self.plug(owner, at, usage, setup, &revealed).map(Arc::new),
             };
             if self.problems.len() > problems {
                 // Reported once, even if the plugin is on several routes.
@@ -146,7 +208,7 @@ impl Run<'_> {
     /// reported immediately.
     pub(super) fn unused_plugins(&mut self) {
         let all = self.state.of_kind(Kind::Namespace);
-        for (key, stored) in all.chain(self.state.of_kind(Kind::Service)) {
+        for (key, stored) in all.chain(self.changed(Kind::Service)) {
             let (uses, setup) = match &stored.spec {
                 Spec::Namespace(namespace) => (&namespace.plugins, Setup::new(&*key.name, "")),
                 Spec::Service(service) => {
@@ -155,7 +217,7 @@ impl Run<'_> {
                 }
                 _ => continue,
             };
-            let used = |at| self.kept.plugins.contains_key(&(Some(key.clone()), at));
+            let used = |at| self.kept.plugins.get(&(Some(key.clone()), at)).is_some();
             if !(0..uses.len()).all(used) {
                 self.plugins(Some(key), uses, &setup);
             }
@@ -186,7 +248,7 @@ impl Run<'_> {
         owner: Option<&Key>,
         uses: &[PluginUse],
         usage: &PluginUse,
-    ) -> Option<&KeptPlugin> {
+    ) -> Option<&Arc<KeptPlugin>> {
         if uses.iter().filter(|u| *u == usage).count() > 1 {
             return None;
         }

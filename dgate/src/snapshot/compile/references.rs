@@ -16,7 +16,7 @@ impl Run<'_> {
         // A candidate of another namespace has the namespace `default` without its services and consumers.
         let lacks_default = self.live.is_some() && self.state.of_kind(Kind::Namespace).count() > 1;
         let mut found = Vec::new();
-        for ((owner, at), plugin) in &self.kept.plugins {
+        for ((owner, at), plugin) in self.kept.plugins.declaring() {
             if plugin.declared.services.is_empty() && plugin.declared.consumers.is_empty() {
                 continue;
             }
@@ -24,7 +24,14 @@ impl Run<'_> {
                 Some(owner) if lacks_default && owner.namespace == "default" => {}
                 Some(owner) => found.extend(self.missing(owner, Some(*at), plugin)),
                 None => {
-                    let routes = self.state.of_kind(Kind::Route);
+                    let lacks = |namespace: &&String| {
+                        !self
+                            .missing(&Key::namespace(namespace), None, plugin)
+                            .is_empty()
+                    };
+                    let namespaces = self.kept.routes.keys().filter(lacks);
+                    let routes = namespaces
+                        .flat_map(|namespace| self.state.of_kind_in(Kind::Route, namespace));
                     found.extend(routes.flat_map(|(route, _)| self.missing(route, None, plugin)));
                 }
             }
@@ -77,7 +84,7 @@ impl Run<'_> {
         for owner in owners.into_iter().chain(service.map(Some)) {
             let plugins = (0..).map_while(|at| self.kept.plugins.get(&(owner.clone(), at)));
             for reference in plugins.flat_map(|plugin| &plugin.declared.services) {
-                let service = self.kept.services.get(namespace)?.get(&reference.name)?;
+                let service = self.kept.services.get(namespace)?.get(&*reference.name)?;
                 found.insert(reference.name.clone(), service.clone());
             }
         }
@@ -88,7 +95,7 @@ impl Run<'_> {
     pub(super) fn are_current(&self, namespace: &str, services: &ReferencedServices) -> bool {
         services.iter().all(|(name, old)| {
             let all = self.kept.services.get(namespace);
-            all.and_then(|all| all.get(name))
+            all.and_then(|all| all.get(name.as_str()))
                 .is_some_and(|new| new.is_same(old))
         })
     }

@@ -79,12 +79,16 @@ impl Kept {
         let (mut all, own) = (self.clone(), of.kept_of(Some(split.rollout.id)));
         let namespace = &split.rollout.settings.namespace;
         let keys: HashSet<Key> = split.rollout.keys().collect();
-        let owned = |owner: &Option<Key>| owner.as_ref().is_some_and(|key| keys.contains(key));
-        all.plugins.retain(|(owner, _), _| !owned(owner));
-        let plugins = own.plugins.iter().filter(|((owner, _), _)| owned(owner));
-        all.plugins
-            .extend(plugins.map(|(slot, plugin)| (slot.clone(), plugin.clone())));
-        for (name, service) in own.services.get(namespace).into_iter().flatten() {
+        all.is_mixed = true;
+        for key in &keys {
+            all.plugins.take_from(&own.plugins, key);
+        }
+        for (name, service) in own
+            .services
+            .get(namespace)
+            .into_iter()
+            .flat_map(|all| all.iter())
+        {
             if keys.contains(&Key::new(Kind::Service, &**namespace, &**name)) {
                 let services = all.services.entry(namespace.clone()).or_default();
                 services.insert(name.clone(), service.clone());

@@ -8,7 +8,8 @@ use super::references::ReferencedServices;
 use super::services::has_secret_key;
 use super::{Run, secrets};
 use crate::config::PluginUse;
-use crate::resource::{self, Key, Kind, Spec, Stored};
+use crate::resource::pattern::path_regex::has_regex;
+use crate::resource::{self, Key, Kind, SharedMap, Spec, Stored};
 use dgate_core::consumer::Consumers;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::hook::{Handlers, HookSet};
@@ -26,14 +27,36 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default of `timeouts.request`.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The routes of a namespace by name.
+pub(super) type Routes = SharedMap<Arc<str>, KeptRoute>;
+
 #[derive(Clone)]
 pub(super) struct KeptRoute {
-    pub(super) inputs: Inputs,
+    pub(super) stored: Arc<Stored>,
+    /// `None` if it does not compile.
+    inputs: Option<Inputs>,
     pub(super) route: Arc<CompiledRoute>,
     /// Known only when the plugins exist, so they are not among the inputs.
     referenced: ReferencedServices,
-    /// Its valid paths.
-    pub(super) paths: Arc<[Pattern]>,
+    /// Its paths, if they are valid and one has a regular expression. Other paths are cheap to parse again.
+    pub(super) paths: Option<Arc<[Pattern]>>,
+}
+
+impl KeptRoute {
+    pub(super) fn wants_consumers(&self) -> bool {
+        self.inputs
+            .as_ref()
+            .is_some_and(|inputs| inputs.wants_consumers)
+    }
+
+    /// The services that it was compiled with.
+    pub(super) fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
+        let own = self
+            .inputs
+            .iter()
+            .flat_map(|inputs| inputs.service.iter().chain(&inputs.fallback));
+        own.chain(self.referenced.values().map(|service| &service.stored))
+    }
 }
 
 /// The inputs from which a route was compiled.
@@ -49,6 +72,7 @@ pub(super) struct Inputs {
     secrets: Vec<Arc<Stored>>,
     /// The consumers of the namespace, if a plugin of the route needs them.
     consumers: Option<Arc<Consumers>>,
+    wants_consumers: bool,
 }
 
 impl Inputs {
@@ -88,7 +112,7 @@ impl Inputs {
 
 impl CompiledRoute {
     /// Replaces a route that does not compile. A snapshot with such a route is never used.
-    pub(super) fn placeholder() -> Self {
+    fn placeholder() -> Self {
         Self::new(Arc::default(), Pipeline::of(Handlers))
     }
 }
@@ -105,7 +129,32 @@ impl Run<'_> {
         stored: &Arc<Stored>,
         spec: &resource::Route,
         global: &[Plugged],
-    ) -> Option<Arc<CompiledRoute>> {
+    ) {
+        // A route that does not compile keeps its paths, so that errors and conflicts in them are found too.
+        let kept = self
+            .compiled(key, stored, spec, global)
+            .unwrap_or_else(|| KeptRoute {
+                stored: stored.clone(),
+                inputs: None,
+                route: Arc::new(CompiledRoute::placeholder()),
+                referenced: ReferencedServices::new(),
+                paths: None,
+            });
+        let name = match kept.inputs {
+            Some(_) => kept.route.info.name.clone(),
+            None => key.name.as_str().into(),
+        };
+        let of_namespace = self.kept.routes.entry(key.namespace.clone());
+        of_namespace.or_default().insert(name, kept);
+    }
+
+    fn compiled(
+        &mut self,
+        key: &Key,
+        stored: &Arc<Stored>,
+        spec: &resource::Route,
+        global: &[Plugged],
+    ) -> Option<KeptRoute> {
         let namespace = self.namespace_of(key);
         let mut complete = true;
         let mut service = None;
@@ -133,44 +182,45 @@ impl Run<'_> {
             modules,
             secrets: Vec::new(),
             consumers: None,
+            wants_consumers: false,
         };
+        let wants_consumers = self.wants_consumers(&inputs);
         let inputs = Inputs {
             secrets: self.secrets_in(&inputs),
-            consumers: self.consumers_for(&inputs),
+            consumers: wants_consumers
+                .then(|| self.consumers_of(&key.namespace))
+                .flatten(),
+            wants_consumers,
             ..inputs
         };
         let same_generation = self.old.filter(|o| o.generation == self.kept.generation);
-        let known = same_generation
-            .and_then(|o| o.routes.get(&key.namespace)?.get(&key.name))
-            .filter(|k| k.inputs.same(&inputs) && self.are_current(&key.namespace, &k.referenced));
-        let paths = known.map(|known| known.paths.clone()).unwrap_or_else(|| {
-            let texts = spec.effective_paths();
-            texts
-                .iter()
-                .filter_map(|path| Pattern::parse(path).ok())
-                .collect()
-        });
-        let (route, referenced) = match known {
-            Some(known) => {
-                self.keep_plugins(&inputs);
-                (known.route.clone(), known.referenced.clone())
-            }
-            None => self.build_route(key, spec, &paths, &inputs, global)?,
-        };
-        self.kept
-            .routes
-            .entry(key.namespace.clone())
-            .or_default()
-            .insert(
-                key.name.clone(),
-                KeptRoute {
-                    inputs,
-                    route: route.clone(),
-                    referenced,
-                    paths,
-                },
-            );
-        Some(route)
+        let known = same_generation.and_then(|o| o.routes.get(&key.namespace)?.get(&*key.name));
+        if let Some(known) = known
+            && known.inputs.as_ref().is_some_and(|old| old.same(&inputs))
+            && self.are_current(&key.namespace, &known.referenced)
+        {
+            self.keep_plugins(&inputs);
+            return Some(known.clone());
+        }
+        let texts = spec.effective_paths();
+        let parsed = known.filter(|known| Arc::ptr_eq(&known.stored, stored));
+        let paths = parsed
+            .and_then(|known| known.paths.clone())
+            .unwrap_or_else(|| {
+                texts
+                    .iter()
+                    .filter_map(|path| Pattern::parse(path).ok())
+                    .collect()
+            });
+        let (route, referenced) = self.build_route(key, spec, &paths, &inputs, global)?;
+        let is_kept = paths.len() == texts.len() && texts.iter().any(|text| has_regex(text));
+        Some(KeptRoute {
+            stored: stored.clone(),
+            inputs: Some(inputs),
+            route,
+            referenced,
+            paths: is_kept.then_some(paths),
+        })
     }
 
     /// Keeps the plugins of a reused route.
@@ -189,10 +239,9 @@ impl Run<'_> {
                 .map(|at| (Some(key.clone()), at))
                 .map_while(|slot| old.plugins.get_key_value(&slot));
             for (slot, value) in slots {
-                self.kept
-                    .plugins
-                    .entry(slot.clone())
-                    .or_insert_with(|| value.clone());
+                if self.kept.plugins.get(slot).is_none() {
+                    self.kept.plugins.insert(slot.clone(), value.clone());
+                }
             }
         }
     }
@@ -217,14 +266,12 @@ impl Run<'_> {
         named
     }
 
-    /// The consumers that the plugins of a route need.
-    fn consumers_for(&self, inputs: &Inputs) -> Option<Arc<Consumers>> {
+    /// Whether the plugins of a route need the consumers.
+    fn wants_consumers(&self, inputs: &Inputs) -> bool {
         let registry = &self.compiler.registry;
         let global = &self.compiler.globals.plugins;
         let wants = |usage: &PluginUse| registry.get(&usage.name).is_some_and(|p| p.consumers());
-        let namespace = inputs.route.spec.key().namespace;
-        let wanted = inputs.plugins().chain(global).any(wants);
-        wanted.then(|| self.consumers_of(&namespace)).flatten()
+        inputs.plugins().chain(global).any(wants)
     }
 
     /// Checks the consumers that plugins refer to by name. For plugins outside the route, the problem is reported at
@@ -267,7 +314,7 @@ impl Run<'_> {
     }
 
     /// The fallback service of a service. A missing one is reported at the service.
-    fn fallback_of(&self, key: &Key, service: &Stored) -> Option<Arc<Stored>> {
+    pub(super) fn fallback_of(&self, key: &Key, service: &Stored) -> Option<Arc<Stored>> {
         let Spec::Service(service) = &service.spec else {
             return None;
         };
@@ -311,7 +358,7 @@ impl Run<'_> {
         let upstream = match service {
             // Missing if the service does not compile, which is reported there.
             Some(service) => {
-                let kept = self.kept.services.get(ns)?.get(&service.name)?;
+                let kept = self.kept.services.get(ns)?.get(&*service.name)?;
                 Some(kept.upstream.clone())
             }
             None => None,
@@ -349,7 +396,12 @@ impl Run<'_> {
         }
         let (prefixes, upstream_path) = self.path_rules(key, spec, paths)?;
         let for_route = |u: &Upstream| {
-            let upstream = u.for_route(0, spec.preserve_host, &spec.timeouts);
+            // Routes without settings of their own share the stack of the service.
+            let upstream =
+                match spec.preserve_host.is_none() && resource::is_default(&spec.timeouts) {
+                    true => u.clone(),
+                    false => u.for_route(0, spec.preserve_host, &spec.timeouts),
+                };
             match prefixes.is_empty() {
                 true => upstream,
                 false => upstream.strip_prefix(prefixes.clone()),
@@ -359,7 +411,7 @@ impl Run<'_> {
             let Some(Spec::Service(other)) = inputs.fallback.as_ref().map(|s| &s.spec) else {
                 return for_route(&upstream);
             };
-            let other = self.kept.services.get(ns).and_then(|s| s.get(&other.name));
+            let other = self.kept.services.get(ns).and_then(|s| s.get(&*other.name));
             match other {
                 Some(other) => for_route(&upstream).with_fallback(for_route(&other.upstream)),
                 None => for_route(&upstream),

@@ -100,11 +100,8 @@ impl Run<'_> {
 
     /// All secrets of a namespace. Resources that refer to a secret are compiled again when any of them changes.
     pub(super) fn secrets_of(&self, namespace: &str) -> Vec<Arc<Stored>> {
-        let from = Key::new(Kind::Secret, namespace, "");
         self.state
-            .of_kind(Kind::Secret)
-            .skip_while(|(key, _)| **key < from)
-            .take_while(|(key, _)| key.namespace == namespace)
+            .of_kind_in(Kind::Secret, namespace)
             .map(|(_, stored)| stored.clone())
             .collect()
     }

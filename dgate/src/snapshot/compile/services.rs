@@ -11,7 +11,9 @@ use std::sync::Arc;
 /// A service with its upstream.
 #[derive(Clone)]
 pub(super) struct KeptService {
-    stored: Arc<Stored>,
+    pub(super) stored: Arc<Stored>,
+    /// The service that takes over when its circuit is open.
+    pub(super) fallback: Option<Arc<Stored>>,
     pub(super) upstream: Upstream,
     /// The secrets of the namespace, if the TLS key refers to one.
     secrets: Vec<Arc<Stored>>,
@@ -61,7 +63,7 @@ impl Run<'_> {
         let same_generation = self.old.filter(|o| o.generation == self.kept.generation);
         let known = self
             .old
-            .and_then(|o| o.services.get(&key.namespace)?.get(&key.name));
+            .and_then(|o| o.services.get(&key.namespace)?.get(&*key.name));
         let secrets = match has_secret_key(spec) {
             true => self.secrets_of(&key.namespace),
             false => Vec::new(),
@@ -79,6 +81,7 @@ impl Run<'_> {
         if let Some(upstream) = upstream {
             let kept = KeptService {
                 stored: stored.clone(),
+                fallback: self.fallback_of(key, stored),
                 upstream,
                 secrets,
                 warnings: (self.unguarded(key, stored, spec).into_iter())
@@ -86,7 +89,9 @@ impl Run<'_> {
                     .collect(),
             };
             let of_namespace = self.kept.services.entry(key.namespace.clone());
-            of_namespace.or_default().insert(key.name.clone(), kept);
+            of_namespace
+                .or_default()
+                .insert(key.name.as_str().into(), kept);
         }
     }
 
@@ -289,7 +294,7 @@ impl Run<'_> {
             builder = builder.inherit(older);
         }
         let live = self.live.and_then(|live| live.services.get(&key.namespace));
-        if let Some(live) = live.and_then(|services| services.get(&key.name)) {
+        if let Some(live) = live.and_then(|services| services.get(&*key.name)) {
             builder = builder.beside(&live.upstream);
         }
         // URLs were checked above, so this is a TLS error.

@@ -4,9 +4,10 @@ use super::super::certificates::Access;
 use super::super::domain::{DomainPattern, DomainTable};
 use super::super::router::HostRouter;
 use super::super::{MatchedDomain, Site, Table};
+use super::Run;
 use super::certificates::Made;
 use super::plugin_paths::PluginPaths;
-use super::{Declared, Run};
+use super::routes::{KeptRoute, Routes};
 use crate::resource::{Key, Kind, Spec};
 use dgate_core::plugin::{Plugged, Setup};
 use std::sync::Arc;
@@ -55,50 +56,85 @@ impl super::Kept {
 }
 
 impl Run<'_> {
-    pub(super) fn table(&mut self, namespace: &str, routes: Vec<Declared>, global: &[Plugged]) {
+    /// Builds the table of a namespace from its previous table and the changed routes.
+    pub(super) fn table(&mut self, namespace: &str, global: &[Plugged]) {
         let first = self.first_without_route(namespace, global);
         let outer = self.outer_of([Key::namespace(namespace)]);
         let own = match namespace {
             "default" => &*self.compiler.own,
             _ => &[],
         };
-        let all = routes
-            .iter()
-            .map(|(route, ..)| route)
-            .chain(own.iter().map(|(_, route)| route));
-        let all: Vec<_> = all
-            .flat_map(|route| [route].into_iter().chain(&route.redirect))
-            .cloned()
-            .collect();
-        let known = self.old.and_then(|o| o.tables.get(namespace));
-        let same = known.filter(|t| {
-            let hooks = |p: &Plugged| Arc::as_ptr(&p.hooks).cast::<()>();
-            t.routes.len() == all.len()
-                && t.routes.iter().zip(&all).all(|(a, b)| Arc::ptr_eq(a, b))
-                && t.first.iter().map(hooks).eq(first.iter().map(hooks))
-                && t.outer.is_same(&outer)
-        });
-        if let Some(same) = same {
-            self.kept.tables.insert(namespace.to_owned(), same.clone());
+        let routes = self.kept.routes.get(namespace).cloned().unwrap_or_default();
+        let is_same = |a: &KeptRoute, b: &KeptRoute| Arc::ptr_eq(&a.route, &b.route);
+        let nothing = Routes::default();
+        let mut known = self
+            .old
+            .and_then(|o| o.tables.get(namespace))
+            .filter(|table| {
+                let present = own.iter().map(|(_, route)| Arc::as_ptr(route));
+                table.own.iter().map(Arc::as_ptr).eq(present)
+            });
+        let before = known.and(self.old).and_then(|o| o.routes.get(namespace));
+        let mut changed = before.unwrap_or(&nothing).differences(&routes, is_same);
+        let hooks = |p: &Plugged| Arc::as_ptr(&p.hooks).cast::<()>();
+        if let Some(known) = known
+            && changed.is_empty()
+            && known.first.iter().map(hooks).eq(first.iter().map(hooks))
+            && known.outer.is_same(&outer)
+        {
+            self.kept.tables.insert(namespace.to_owned(), known.clone());
             return;
         }
-        let (mut entries, mut of_plugins) = (Vec::new(), PluginPaths::default());
-        for (route, spec, key) in routes {
-            let matching = self.matching(key, spec);
-            entries.extend(matching.entries(&spec.name, &route));
-            entries.extend(of_plugins.entries(&route, &matching.hosts));
+        // The path of a plugin belongs to the first route that has the plugin, which depends on all routes.
+        let mut versions = changed
+            .iter()
+            .flat_map(|(_, old, new)| old.iter().chain(new));
+        let has_plugin_path = versions.any(|kept| kept.route.outer.paths().next().is_some());
+        // Replacing a route costs about twice as much as adding it.
+        let is_most = 2 * changed.len() > routes.len();
+        if known.is_some() && (has_plugin_path || is_most) {
+            (known, changed) = (None, nothing.differences(&routes, is_same));
         }
-        for (matching, route) in own {
-            entries.extend(matching.entries(&route.info.name, route));
+        let (mut removed, mut added, mut of_plugins) =
+            (Vec::new(), Vec::new(), PluginPaths::default());
+        let mut declared = known
+            .map(|table| table.declared.clone())
+            .unwrap_or_default();
+        for (name, old, new) in changed {
+            match new {
+                Some(new) => declared.insert(name.clone(), new.route.clone()),
+                None => drop(declared.remove(name)),
+            }
+            let key = Key::new(Kind::Route, namespace, &**name);
+            for (kept, entries) in [(old, &mut removed), (new, &mut added)] {
+                if let Some(kept) = kept
+                    && let Spec::Route(spec) = &kept.stored.spec
+                {
+                    let matching = self.matching(&key, spec, kept);
+                    entries.extend(matching.entries(name, &kept.route));
+                    entries.extend(of_plugins.entries(&kept.route, &matching.hosts));
+                }
+            }
         }
-        match HostRouter::build(entries) {
+        let router = match known {
+            Some(known) => known.router.changed(removed, added),
+            None => {
+                added.extend(
+                    own.iter()
+                        .flat_map(|(matching, route)| matching.entries(&route.info.name, route)),
+                );
+                HostRouter::default().changed(removed, added)
+            }
+        };
+        match router {
             Ok(router) => {
                 self.kept.tables.insert(
                     namespace.to_owned(),
                     Arc::new(Table {
                         namespace: namespace.into(),
                         router,
-                        routes: all,
+                        declared,
+                        own: own.iter().map(|(_, route)| route.clone()).collect(),
                         first,
                         outer,
                     }),

@@ -1,43 +1,44 @@
 //! Warnings about valid values that can hardly be meant, and about settings that have no effect without another one.
 //! They are not errors, because stored resources and files with such values must keep working.
 
-use super::{Compiler, Warning};
+use super::{Compiler, Run, Warning};
 use crate::config::{PluginUse, text};
 use crate::resource::pattern::host::DomainPattern;
 use crate::resource::pattern::path_regex::has_regex;
-use crate::resource::{Domain, Key, Kind, Route, Service, Spec, State};
+use crate::resource::{Domain, Key, Route, Service, Spec};
 
 /// Methods that are common enough that a similar name is a typing error.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 const JOINED: &str = "in YAML, indent the items of a list equally";
 
-/// The warnings about a state and the global plugins.
-pub(super) fn warnings(compiler: &Compiler, state: &State) -> Vec<Warning> {
-    let mut found = Vec::new();
-    let mut details = Vec::new();
-    let mut add = |key: &Key, details: &mut Vec<String>| {
-        found.extend(details.drain(..).map(|detail| Warning {
-            key: key.clone(),
-            detail,
-        }));
-    };
-    plugins(&compiler.globals.plugins, &mut details);
-    add(&Key::globals(), &mut details);
-    for kind in [
-        Kind::Namespace,
-        Kind::Secret,
-        Kind::Consumer,
-        Kind::Domain,
-        Kind::Service,
-        Kind::Route,
-    ] {
-        for (key, stored) in state.of_kind(kind) {
-            resource(compiler, &stored.spec, &mut details);
-            add(key, &mut details);
+impl Run<'_> {
+    /// Updates the warnings about the global plugins and the changed resources.
+    pub(super) fn unlikely(&mut self) {
+        let mut set = |key: &Key, details: Vec<String>| {
+            let warning = |detail| Warning {
+                key: key.clone(),
+                detail,
+            };
+            match details.is_empty() {
+                true => drop(self.kept.unlikely.remove(key)),
+                false => self
+                    .kept
+                    .unlikely
+                    .insert(key.clone(), details.into_iter().map(warning).collect()),
+            }
+        };
+        let mut details = Vec::new();
+        plugins(&self.compiler.globals.plugins, &mut details);
+        set(&Key::globals(), details);
+        for key in self.changes.all() {
+            let mut details = Vec::new();
+            if let Some(stored) = self.state.get(key) {
+                resource(self.compiler, &stored.spec, &mut details);
+            }
+            set(key, details);
         }
     }
-    found
 }
 
 fn resource(compiler: &Compiler, spec: &Spec, found: &mut Vec<String>) {

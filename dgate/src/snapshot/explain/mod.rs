@@ -115,7 +115,7 @@ impl Snapshot {
         if responds_to_preflight(&route.first, req, report) {
             return stack.report_outer(&route.first, report);
         }
-        let mut redirects = site.table.routes.iter().flat_map(|own| &own.redirect);
+        let mut redirects = site.table.routes().flat_map(|own| &own.redirect);
         if redirects.any(|redirect| Arc::ptr_eq(redirect, route)) {
             let response = to_other_slash(ctx, req.uri().path(), req.uri().query());
             report.redirect(&response, &format!("`trailing_slash` of route `{name}`"));

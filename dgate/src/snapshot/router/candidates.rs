@@ -1,6 +1,7 @@
 //! Lists all routes that match a path, for explanations. It is the router's own search, in which no route is admitted.
 
-use super::{Matchers, Methods, Route, Router};
+use super::trie::Trie;
+use super::{Matchers, Methods};
 use http::Method;
 use std::cell::RefCell;
 
@@ -18,24 +19,19 @@ pub(in crate::snapshot) struct Candidate<'r, T> {
     pub(in crate::snapshot) host: Option<(&'r str, bool)>,
 }
 
-impl<T> Router<T> {
+impl<T> Trie<T> {
     /// The routes that match a path, whatever their other conditions are. They all get `host`.
     pub(super) fn candidates<'r>(
         &'r self,
         path: &str,
         host: Option<(&'r str, bool)>,
     ) -> Vec<Candidate<'r, T>> {
-        let address = |value: &T| std::ptr::from_ref(value).addr();
         let asked = RefCell::new(Vec::new());
-        let _ = self.search(&Method::GET, path, |_, value| {
-            asked.borrow_mut().push(address(value));
+        let _ = self.search(&Method::GET, path, |route| {
+            asked.borrow_mut().push(route);
             false
         });
-        // The routes are in one vector, so their addresses ascend.
-        let of_route = |route: &Route<T>| address(&route.value);
-        (asked.into_inner().iter())
-            .filter_map(|value| self.routes.binary_search_by_key(value, of_route).ok())
-            .map(|at| &self.routes[at])
+        (asked.into_inner().into_iter())
             .map(|route| Candidate {
                 value: &route.value,
                 path: &route.path,
@@ -49,7 +45,18 @@ impl<T> Router<T> {
     }
 
     /// The patterns of all routes, as written.
-    pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
-        self.routes.iter().map(|route| &*route.path)
+    pub(super) fn paths(&self) -> Vec<&str> {
+        let mut paths: Vec<_> = self.searched.iter().map(|route| &*route.path).collect();
+        let mut nodes = vec![&self.root];
+        while let Some(node) = nodes.pop() {
+            paths.extend(
+                node.ends
+                    .iter()
+                    .chain(&node.rests)
+                    .map(|route| &*route.path),
+            );
+            nodes.extend(node.children().map(|child| &**child));
+        }
+        paths
     }
 }

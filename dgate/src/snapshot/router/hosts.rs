@@ -1,97 +1,165 @@
-//! Chooses among the routes of a namespace by host. Each host pattern has a [`Router`] of its own.
+//! Chooses among the routes of a namespace by host. Each host pattern has a [`Trie`] of its own.
 //!
 //! After `priority`, the pattern with precedence wins, whatever the paths are: as in a domain, an exact one, then a wildcard,
 //! then a regex. Routes without hosts come last. Exact hosts and those like `*.example.com` cost one hash for each label.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::BuildHasherDefault;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use dgate_core::buckets::Buckets;
 use http::Method;
 use smallvec::SmallVec;
 
-use super::{Conflict, Entry, Fnv, MAX_CONFLICTS, Match, Matchers, Methods, Router};
+use super::trie::{Edit, Route, Trie};
+use super::{Conflict, Entry, MAX_CONFLICTS, Match, Matchers, Methods, hash};
 use crate::resource::pattern::host::{DomainPattern, Kind, plain};
 
-/// Indexes of [`HostRouter::routers`].
-type Names = HashMap<String, usize, BuildHasherDefault<Fnv>>;
+/// One path of a route, with the hosts of the route.
+type Hosted<T> = (Vec<DomainPattern>, Entry<T>);
 
 pub(in crate::snapshot) struct HostRouter<T> {
-    /// One for each pattern, in the order of precedence.
-    routers: Vec<Router<T>>,
-    /// Their patterns.
-    #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
-    patterns: Vec<Box<str>>,
-    exact: Names,
-    /// The patterns like `*.example.com`, without their star.
-    suffixes: Names,
+    /// By their [names](name_of).
+    exact: Buckets<Arc<Host<T>>>,
+    suffixes: Buckets<Arc<Host<T>>>,
+    /// No suffix is longer.
     longest_suffix: usize,
-    others: Vec<(DomainPattern, usize)>,
+    others: Vec<Arc<Host<T>>>,
     /// The routes without hosts.
-    any: Router<T>,
+    any: Trie<T>,
+}
+
+/// The routes of one host pattern.
+struct Host<T> {
+    pattern: DomainPattern,
+    rank: (u8, Reverse<usize>),
+    trie: Trie<T>,
+}
+
+impl<T> Host<T> {
+    /// The order of precedence.
+    fn order(&self) -> impl Ord {
+        (self.rank, self.pattern.as_str())
+    }
+}
+
+/// The text by which a pattern is found: an exact host, or `*.example.com` without its star.
+fn name_of(pattern: &DomainPattern) -> Option<&str> {
+    match &pattern.kind {
+        Kind::Exact => Some(&pattern.text),
+        Kind::Wildcard {
+            core,
+            before: true,
+            after: false,
+        } if core.starts_with('.') => Some(core),
+        _ => None,
+    }
+}
+
+#[inline]
+fn by_name<'r, T>(hosts: &'r Buckets<Arc<Host<T>>>, name: &str) -> Option<&'r Host<T>> {
+    let found = hosts.find(hash(name), |host| name_of(&host.pattern) == Some(name));
+    found.map(|host| &**host)
+}
+
+impl<T> Default for HostRouter<T> {
+    fn default() -> Self {
+        Self {
+            exact: Buckets::default(),
+            suffixes: Buckets::default(),
+            longest_suffix: 0,
+            others: Vec::new(),
+            any: Trie::default(),
+        }
+    }
 }
 
 impl<T: Clone> HostRouter<T> {
-    /// Builds it from the paths of routes, each with the hosts of its route.
+    /// A copy without the `removed` entries and with the `added` ones. It shares all other nodes with the original.
     ///
     /// # Errors
-    /// The conflicts of [`Router::build`], between routes with the same host pattern or without one.
-    pub(in crate::snapshot) fn build(
-        entries: Vec<(Vec<DomainPattern>, Entry<T>)>,
+    /// The conflicts of [`Trie::changed`], between routes with the same host pattern or without one.
+    pub(in crate::snapshot) fn changed(
+        &self,
+        removed: Vec<Hosted<T>>,
+        added: Vec<Hosted<T>>,
     ) -> Result<Self, Vec<Conflict>> {
+        let removed = (removed.into_iter())
+            .map(|(hosts, entry)| (hosts, Edit::remove(entry.name, entry.pattern)));
+        let added = added
+            .into_iter()
+            .map(|(hosts, entry)| (hosts, Edit::add(entry)));
+        let edits: Vec<_> = removed.chain(added).collect();
         let (mut by_host, mut any) = (BTreeMap::new(), Vec::new());
-        for (hosts, entry) in entries {
-            for host in &hosts {
-                let known = by_host.entry((host.rank(), host.text.clone()));
-                known
-                    .or_insert_with(|| (host.clone(), Vec::new()))
-                    .1
-                    .push(entry.clone());
+        for (hosts, edit) in &edits {
+            for host in hosts {
+                let known = by_host.entry((host.rank(), host.as_str()));
+                known.or_insert_with(|| (host, Vec::new())).1.push(edit);
             }
             if hosts.is_empty() {
-                any.push(entry);
+                any.push(edit);
             }
         }
         let mut conflicts = Vec::new();
-        let mut build = |entries| {
-            let built = Router::build(entries);
-            for conflict in built.as_ref().err().into_iter().flatten() {
-                if conflicts.len() < MAX_CONFLICTS && !conflicts.contains(conflict) {
-                    conflicts.push(conflict.clone());
+        let mut change = |trie: &Trie<T>, edits| {
+            trie.changed(edits).unwrap_or_else(|found| {
+                for conflict in found {
+                    if conflicts.len() < MAX_CONFLICTS && !conflicts.contains(&conflict) {
+                        conflicts.push(conflict);
+                    }
                 }
-            }
-            built.ok()
+                Trie::default()
+            })
         };
-        let (any, mut routers) = (build(any), Vec::new());
-        let (mut exact, mut suffixes, mut others) =
-            (Names::default(), Names::default(), Vec::new());
-        let patterns = by_host
-            .keys()
-            .map(|(_, text)| text.as_str().into())
-            .collect();
-        for (at, (host, entries)) in by_host.into_values().enumerate() {
-            routers.extend(build(entries));
-            match &host.kind {
-                Kind::Exact => drop(exact.insert(host.text, at)),
-                Kind::Wildcard {
-                    core,
-                    before: true,
-                    after: false,
-                } if core.starts_with('.') => drop(suffixes.insert(core.clone(), at)),
-                _ => others.push((host, at)),
+        let mut next = Self {
+            exact: self.exact.clone(),
+            suffixes: self.suffixes.clone(),
+            longest_suffix: self.longest_suffix,
+            others: self.others.clone(),
+            any: change(&self.any, any),
+        };
+        let empty = Trie::default();
+        for (pattern, edits) in by_host.into_values() {
+            let old = self.host(pattern).map_or(&empty, |host| &host.trie);
+            next.set(pattern, change(old, edits));
+        }
+        match conflicts.is_empty() {
+            true => Ok(next),
+            false => Err(conflicts),
+        }
+    }
+
+    fn host(&self, pattern: &DomainPattern) -> Option<&Host<T>> {
+        match (name_of(pattern), &pattern.kind) {
+            (Some(name), Kind::Exact) => by_name(&self.exact, name),
+            (Some(name), _) => by_name(&self.suffixes, name),
+            (None, _) => {
+                let mut others = self.others.iter().map(|host| &**host);
+                others.find(|host| host.pattern.text == pattern.text)
             }
         }
-        let longest_suffix = suffixes.keys().map(String::len).max().unwrap_or(0);
-        match any {
-            Some(any) if conflicts.is_empty() => Ok(Self {
-                routers,
-                patterns,
-                exact,
-                suffixes,
-                longest_suffix,
-                others,
-                any,
-            }),
-            _ => Err(conflicts),
+    }
+
+    /// Replaces the routes of a pattern. A pattern without routes is removed.
+    fn set(&mut self, pattern: &DomainPattern, trie: Trie<T>) {
+        let host = trie.priority().map(|_| {
+            Arc::new(Host {
+                pattern: pattern.clone(),
+                rank: pattern.rank(),
+                trie,
+            })
+        });
+        let is_it = |host: &Arc<Host<T>>| host.pattern.text == pattern.text;
+        match (name_of(pattern), &pattern.kind) {
+            (Some(name), Kind::Exact) => drop(self.exact.set(hash(name), is_it, host)),
+            (Some(name), _) => {
+                self.longest_suffix = self.longest_suffix.max(name.len());
+                self.suffixes.set(hash(name), is_it, host);
+            }
+            (None, _) => {
+                self.others.retain(|known| !is_it(known));
+                self.others.extend(host);
+            }
         }
     }
 }
@@ -99,10 +167,10 @@ impl<T: Clone> HostRouter<T> {
 impl<T> HostRouter<T> {
     /// Whether any route has hosts.
     pub(in crate::snapshot) fn reads_host(&self) -> bool {
-        !self.routers.is_empty()
+        !(self.exact.is_empty() && self.suffixes.is_empty() && self.others.is_empty())
     }
 
-    /// Like [`Router::search`]. The host may have a port and any case.
+    /// Like [`Trie::search`]. The host may have a port and any case.
     #[inline]
     pub(in crate::snapshot) fn search<'r, 'p>(
         &'r self,
@@ -111,6 +179,7 @@ impl<T> HostRouter<T> {
         path: &'p str,
         admitted: &impl Fn(&Matchers, &T) -> bool,
     ) -> Result<Match<'r, 'p, T>, Methods> {
+        let admitted = &|route: &Route<T>| admitted(&route.matchers, &route.value);
         if !self.reads_host() {
             return self.any.search(method, path, admitted);
         }
@@ -118,7 +187,7 @@ impl<T> HostRouter<T> {
         let routers = self
             .matching(&plain(host))
             .into_iter()
-            .map(|at| &self.routers[at]);
+            .map(|host| &host.trie);
         for router in routers.chain([&self.any]) {
             let beaten = best.as_ref().map(|best| best.priority);
             if router.priority() <= beaten {
@@ -133,21 +202,17 @@ impl<T> HostRouter<T> {
         best.ok_or(allow)
     }
 
-    /// The routers whose patterns match a host, in the order of precedence.
-    fn matching(&self, host: &str) -> SmallVec<[usize; 4]> {
-        let mut found: SmallVec<_> = self.exact.get(host).copied().into_iter().collect();
+    /// The patterns that match a host, in the order of precedence.
+    fn matching(&self, host: &str) -> SmallVec<[&Host<T>; 4]> {
+        let mut found: SmallVec<[&Host<T>; 4]> = by_name(&self.exact, host).into_iter().collect();
         // A host of thousands of dots must not cost a hash for each.
         let starts = host.len().saturating_sub(self.longest_suffix)..host.len();
         let suffixes =
             starts.filter_map(|at| host.get(at..).filter(|suffix| suffix.starts_with('.')));
-        found.extend(suffixes.filter_map(|suffix| self.suffixes.get(suffix).copied()));
-        found.extend(
-            self.others
-                .iter()
-                .filter(|(pattern, _)| pattern.takes(host))
-                .map(|(_, at)| *at),
-        );
-        found.sort_unstable();
+        found.extend(suffixes.filter_map(|suffix| by_name(&self.suffixes, suffix)));
+        let others = self.others.iter().map(|other| &**other);
+        found.extend(others.filter(|other| other.pattern.takes(host)));
+        found.sort_unstable_by_key(|&host| host.order());
         found
     }
 }
@@ -163,11 +228,18 @@ impl<T> HostRouter<T> {
     ) -> Vec<super::Candidate<'_, T>> {
         let matching = self.matching(&plain(host));
         let mut found = self.any.candidates(path, None);
-        for (at, (router, pattern)) in self.routers.iter().zip(&self.patterns).enumerate() {
-            let matches = matching.contains(&at);
-            if matches || everywhere {
-                found.extend(router.candidates(path, Some((&**pattern, matches))));
-            }
+        let mut hosts = matching.to_vec();
+        if everywhere {
+            let all = self.exact.values().chain(self.suffixes.values());
+            hosts = all.chain(&self.others).map(|host| &**host).collect();
+            hosts.sort_unstable_by_key(|&host| host.order());
+        }
+        for host in hosts {
+            let matches = matching.iter().any(|other| std::ptr::eq(*other, host));
+            found.extend(
+                host.trie
+                    .candidates(path, Some((host.pattern.as_str(), matches))),
+            );
         }
         found
     }
@@ -175,7 +247,7 @@ impl<T> HostRouter<T> {
     /// The path patterns of the routes for a host.
     pub(in crate::snapshot) fn paths(&self, host: &str) -> impl Iterator<Item = &str> {
         let matching = self.matching(&plain(host)).into_iter();
-        let routers = matching.map(|at| &self.routers[at]).chain([&self.any]);
-        routers.flat_map(Router::paths)
+        let routers = matching.map(|host| &host.trie).chain([&self.any]);
+        routers.flat_map(Trie::paths)
     }
 }

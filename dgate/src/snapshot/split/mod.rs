@@ -65,7 +65,7 @@ impl Split {
         older: Option<&Self>,
     ) -> Self {
         let mut metrics = vec![(0, RouteMetrics::default().of_rollout(rollout.id))];
-        for route in &candidate.routes {
+        for route in candidate.routes() {
             metrics.push((
                 address(Some(route)),
                 route.info.metrics.of_rollout(rollout.id),

@@ -32,7 +32,7 @@ pub(super) struct Rule {
 impl Pairing {
     pub(super) fn new(live: &Table, candidate: &Table) -> Self {
         let [live, candidate] = [live, candidate].map(|table| {
-            let infos = table.routes.iter().map(|route| &route.info);
+            let infos = table.routes().map(|route| &route.info);
             infos
                 .map(|info| (&info.name, &info.service_urls))
                 .collect::<HashMap<_, _>>()

@@ -391,6 +391,7 @@ impl Store for SledStore {
         if bytes > PENDING {
             self.apply_pending(&inner)?;
             self.apply(self.operations(&inner, &batch, sequence)?, false)?;
+            inner.db.free_replaced(batch.len());
         } else {
             let mut pending = self.pending.write();
             for (key, value) in batch.writes {

@@ -46,6 +46,15 @@ impl Running {
         self.context.global_error().is_err()
     }
 
+    /// Frees the pages that a large batch has replaced, about 5 KiB for each of its writes. sled frees a few of them
+    /// at every hundredth call, so an idle gateway would keep them.
+    pub(super) fn free_replaced(&self, writes: usize) {
+        // Each call frees up to 512 objects, once two calls have passed.
+        for _ in 0..4 + writes / 32 {
+            engine::crossbeam_pin().flush();
+        }
+    }
+
     /// The position up to which the log has been written.
     pub(super) fn position(&self) -> u64 {
         (self.context.pagecache.log.stable_offset() + 1) as u64

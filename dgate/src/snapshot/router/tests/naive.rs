@@ -1,5 +1,7 @@
 //! Compares the router with a slow matcher that tries every route, for random routes and paths.
 
+use std::cmp::Reverse;
+
 use http::HeaderValue;
 
 use super::super::*;

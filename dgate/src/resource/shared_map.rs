@@ -1,0 +1,242 @@
+//! A sorted map whose clones share their unchanged parts. The state and the compiler keep their resources in it, so a
+//! change copies about a hundred entries, and [`SharedMap::differences`] finds it again without reading the others.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::fmt;
+use std::sync::Arc;
+
+/// Maximum number of entries in a chunk.
+const CHUNK: usize = 96;
+
+pub(crate) struct SharedMap<K, V> {
+    /// In the order of the keys. No chunk is empty.
+    chunks: Vec<Arc<Vec<(K, V)>>>,
+}
+
+impl<K, V> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        Self { chunks: Vec::new() }
+    }
+}
+
+impl<K, V> Clone for SharedMap<K, V> {
+    fn clone(&self) -> Self {
+        Self {
+            chunks: self.chunks.clone(),
+        }
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl<K, V> SharedMap<K, V> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.chunks.iter().map(|chunk| chunk.len()).sum()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.iter_at(0, 0)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    fn iter_at(&self, chunk: usize, at: usize) -> impl Iterator<Item = (&K, &V)> {
+        let entries = self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter());
+        entries.skip(at).map(|(key, value)| (key, value))
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    /// The chunk for a key, and the place in it that the key has or would have.
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    where
+        K: Borrow<Q>,
+    {
+        let after = self
+            .chunks
+            .partition_point(|chunk| chunk[0].0.borrow() <= key);
+        let chunk = after.saturating_sub(1);
+        let entries = self.chunks.get(chunk).map_or(&[][..], |entries| entries);
+        (
+            chunk,
+            entries.binary_search_by(|(known, _)| known.borrow().cmp(key)),
+        )
+    }
+
+    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.find(key);
+        let (key, value) = self.chunks.get(chunk)?.get(at.ok()?)?;
+        Some((key, value))
+    }
+
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let (chunk, at) = self.find(key);
+        let at = at.ok()?;
+        Some(&mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
+    }
+
+    /// The entries from this key on.
+    pub(crate) fn iter_from<'a>(
+        &'a self,
+        key: &K,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
+        let (chunk, Ok(at) | Err(at)) = self.find(key);
+        self.iter_at(chunk, at)
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        let (chunk, at) = self.find(&key);
+        let is_last = chunk + 1 == self.chunks.len();
+        let Some(entries) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
+            return self.chunks.push(Arc::new(vec![(key, value)]));
+        };
+        match at {
+            Ok(at) => entries[at].1 = value,
+            // Keys that come in order fill their chunks.
+            Err(CHUNK) if is_last => self.chunks.push(Arc::new(vec![(key, value)])),
+            Err(at) => {
+                if entries.len() == entries.capacity() {
+                    entries.reserve_exact(entries.len().min(CHUNK / 6));
+                }
+                entries.insert(at, (key, value));
+                if entries.len() > CHUNK {
+                    let second = entries.split_off(CHUNK / 2);
+                    entries.shrink_to_fit();
+                    self.chunks.insert(chunk + 1, Arc::new(second));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, at) = self.find(key);
+        let at = at.ok()?;
+        let entries = Arc::make_mut(&mut self.chunks[chunk]);
+        let (_, value) = entries.remove(at);
+        if entries.is_empty() {
+            self.chunks.remove(chunk);
+        }
+        Some(value)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
+        self.chunks
+            .retain(|chunk| chunk.iter().any(|(key, _)| keep(key)));
+        for chunk in &mut self.chunks {
+            if !chunk.iter().all(|(key, _)| keep(key)) {
+                Arc::make_mut(chunk).retain(|(key, _)| keep(key));
+            }
+        }
+    }
+
+    /// The keys, in order, whose values differ in a `newer` map: each with its value here and there.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        newer: &'a Self,
+        same: impl Fn(&V, &V) -> bool,
+    ) -> Vec<(&'a K, Option<&'a V>, Option<&'a V>)> {
+        let mut found = Vec::new();
+        let (mut old, mut new) = (Cursor(&self.chunks, 0), Cursor(&newer.chunks, 0));
+        loop {
+            if let ([a, ..], [b, ..], 0, 0) = (old.0, new.0, old.1, new.1)
+                && Arc::ptr_eq(a, b)
+            {
+                (old.0, new.0) = (&old.0[1..], &new.0[1..]);
+                continue;
+            }
+            let order = match (old.peek(), new.peek()) {
+                (None, None) => return found,
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some((a, _)), Some((b, _))) => a.cmp(b),
+            };
+            let before = order.is_le().then(|| old.take()).flatten();
+            let after = order.is_ge().then(|| new.take()).flatten();
+            if let Some((key, _)) = before.or(after)
+                && !before.zip(after).is_some_and(|(a, b)| same(&a.1, &b.1))
+            {
+                found.push((key, before.map(|e| &e.1), after.map(|e| &e.1)));
+            }
+        }
+    }
+}
+
+/// The remaining chunks, and a place in the first one.
+struct Cursor<'a, T>(&'a [Arc<Vec<T>>], usize);
+
+impl<'a, T> Cursor<'a, T> {
+    fn peek(&self) -> Option<&'a T> {
+        self.0.first()?.get(self.1)
+    }
+
+    fn take(&mut self) -> Option<&'a T> {
+        let entry = self.peek()?;
+        self.1 += 1;
+        if self.peek().is_none() {
+            *self = Self(&self.0[1..], 0);
+        }
+        Some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn agrees_with_a_btree_map() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+        for round in 0..300_u32 {
+            let (old, old_model) = (map.clone(), model.clone());
+            for _ in 0..random.usize(..30) {
+                let key = random.u32(..1000);
+                if random.u32(..300) < round {
+                    assert_eq!(map.remove(&key), model.remove(&key));
+                } else {
+                    map.insert(key, round);
+                    model.insert(key, round);
+                }
+            }
+            if round % 100 == 99 {
+                map.retain(|key| *key > 400 && key % 7 != 0);
+                model.retain(|key, _| *key > 400 && key % 7 != 0);
+            }
+            assert!(map.iter().eq(&model) && old.iter().eq(&old_model));
+            let from = random.u32(..1000);
+            assert!(map.iter_from(&from).eq(model.range(from..)));
+            let differing = (0..1000).map(|key| (key, old_model.get(&key), model.get(&key)));
+            let found = old.differences(&map, PartialEq::eq).into_iter();
+            assert!(
+                found
+                    .map(|(key, a, b)| (*key, a, b))
+                    .eq(differing.filter(|(_, a, b)| a != b))
+            );
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The lookup of a request in a [`Trie`]: one traversal in the order of precedence.
+
+use std::sync::Arc;
+
+use http::Method;
+use smallvec::SmallVec;
+
+use super::trie::{Node, Route, Trie};
+use super::{Match, Methods, Params};
+use crate::resource::pattern::path_regex::{PathRegex, Subject};
+use crate::resource::pattern::route::Rest;
+
+impl<T> Trie<T> {
+    /// The first route in the order of precedence that matches the path and the method and is `admitted`.
+    ///
+    /// # Errors
+    /// The methods of admitted routes that match only the path.
+    pub(super) fn search<'r, 'p>(
+        &'r self,
+        method: &Method,
+        path: &'p str,
+        admitted: impl Fn(&'r Route<T>) -> bool,
+    ) -> Result<Match<'r, 'p, T>, Methods> {
+        // `OPTIONS *` applies to the server and not to a route.
+        let Some(segments) = path.strip_prefix('/') else {
+            return Err(Methods::default());
+        };
+        let mut search = Search {
+            trie: self,
+            method,
+            admitted,
+            values: SmallVec::new(),
+            found: None,
+            allow: Methods::default(),
+        };
+        search.walk(&self.root, Some(segments));
+        if !self.searched.is_empty() {
+            search.ask_searched(path);
+        }
+        let (route, params, rest) = search.found.ok_or(search.allow)?;
+        Ok(Match {
+            value: &route.value,
+            params,
+            rest,
+            pattern: &route.path,
+            priority: route.priority,
+        })
+    }
+}
+
+/// A running lookup.
+struct Search<'r, 'p, 's, T, A> {
+    trie: &'r Trie<T>,
+    method: &'s Method,
+    admitted: A,
+    /// The values of the parameters above the current node.
+    values: SmallVec<[&'p str; 4]>,
+    /// The route with its parameters and the rest of the path.
+    found: Option<(&'r Route<T>, Params<'r, 'p>, Option<&'p str>)>,
+    allow: Methods,
+}
+
+impl<'r, 'p, T, A: Fn(&'r Route<T>) -> bool> Search<'r, 'p, '_, T, A> {
+    /// Checks a node and its descendants. `left` is the path after the slash that follows the node, or `None` if the
+    /// path ends here.
+    fn walk(&mut self, node: &'r Node<T>, left: Option<&'p str>) {
+        if !self.can_win(node.priority) {
+            return;
+        }
+        if let Some(left) = left {
+            let left = without_slashes(left);
+            let (segment, left) = match left.find('/') {
+                Some(at) => (&left[..at], Some(&left[at + 1..])),
+                None => (left, None),
+            };
+            if let Some(child) = node.child(segment) {
+                self.walk(child, left);
+            }
+            // Only an empty segment in the route matches an empty segment.
+            if !segment.is_empty() {
+                let mark = self.values.len();
+                for (mixed, child) in &node.mixed {
+                    if mixed.capture(segment, &mut self.values) {
+                        self.walk(child, left);
+                        self.values.truncate(mark);
+                    }
+                }
+                if let Some(child) = &node.parameter {
+                    self.values.push(segment);
+                    self.walk(child, left);
+                    self.values.truncate(mark);
+                }
+                if let Some(child) = &node.star {
+                    self.walk(child, left);
+                }
+            }
+        } else {
+            self.ask(&node.ends, None);
+        }
+        self.ask(&node.rests, left);
+    }
+
+    /// Takes the first route that takes precedence and whose conditions match. `tail` is the value for a rest
+    /// parameter.
+    fn ask(&mut self, routes: &'r [Arc<Route<T>>], tail: Option<&'p str>) {
+        for route in routes {
+            let route = &**route;
+            if !self.can_win(Some(route.priority)) {
+                return;
+            }
+            let named = match route.rest {
+                Some(Rest::Named) => match tail {
+                    Some(tail) if !without_slashes(tail).is_empty() => Some(tail),
+                    _ => continue,
+                },
+                Some(Rest::Any) | None => None,
+            };
+            let differs = |regex: &PathRegex| {
+                !regex.is_match(&Subject::of(without_slashes(tail.unwrap_or_default())))
+            };
+            if route.regex.as_deref().is_some_and(differs) || !self.accepts(route) {
+                continue;
+            }
+            let names = route.names.iter().map(String::as_str);
+            let params = names
+                .zip(self.values.iter().copied().chain(named))
+                .collect();
+            let rest = route.rest.map(|_| tail.unwrap_or_default());
+            self.found = Some((route, params, rest));
+            return;
+        }
+    }
+
+    /// Takes the first `~regex` route that matches, unless the route of the trie takes precedence.
+    #[inline(never)]
+    fn ask_searched(&mut self, path: &'p str) {
+        let trie = self.trie;
+        let found = self
+            .found
+            .as_ref()
+            .map(|(found, ..)| (found.priority, found.is_fixed));
+        let can_win = |route: &Route<T>| found <= Some((route.priority, false));
+        if !trie.searched.first().is_some_and(|route| can_win(route)) {
+            return;
+        }
+        let subject = Subject::of(path);
+        let candidates: SmallVec<[&Route<T>; 4]> = match &trie.set {
+            Some(set) => {
+                let matching = set.matches(&subject.bytes).into_iter();
+                matching.map(|at| &*trie.searched[at]).collect()
+            }
+            None => {
+                let matches = |route: &&Route<T>| {
+                    route
+                        .regex
+                        .as_ref()
+                        .is_some_and(|regex| regex.is_match(&subject))
+                };
+                trie.searched
+                    .iter()
+                    .map(|route| &**route)
+                    .filter(matches)
+                    .collect()
+            }
+        };
+        let mut routes = candidates.into_iter().take_while(|route| can_win(route));
+        if let Some(route) = routes.find(|route| self.accepts(route)) {
+            let regex = route.regex.as_ref().filter(|regex| regex.has_groups());
+            let values = regex
+                .and_then(|regex| regex.capture(&subject))
+                .into_iter()
+                .flatten();
+            let params = route.names.iter().map(String::as_str).zip(values);
+            self.found = Some((
+                route,
+                params.filter(|(_, value)| !value.is_empty()).collect(),
+                None,
+            ));
+        }
+    }
+
+    /// Whether the conditions and methods of a route match. If only the method does not, notes those of the route.
+    #[inline]
+    fn accepts(&mut self, route: &'r Route<T>) -> bool {
+        if !(self.admitted)(route) {
+            return false;
+        }
+        let accepts = route.methods.contains(self.method);
+        if !accepts {
+            self.allow.extend_from(&route.methods);
+        }
+        accepts
+    }
+
+    /// Whether a route with this priority would replace the one found so far. The traversal is in the order of
+    /// precedence, so the priority must be higher.
+    fn can_win(&self, priority: Option<i32>) -> bool {
+        self.found
+            .as_ref()
+            .is_none_or(|(found, ..)| priority > Some(found.priority))
+    }
+}
+
+/// The path from its next segment on.
+fn without_slashes(mut path: &str) -> &str {
+    while let Some(left) = path.strip_prefix('/') {
+        path = left;
+    }
+    path
+}

@@ -1,0 +1,357 @@
+//! The trie of path segments, and how it changes. A changed trie shares all nodes with the old one, except those on the
+//! changed paths. A new trie is a changed empty one, so both have the same order and the same conflicts.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use dgate_core::buckets::Buckets;
+use regex::bytes::RegexSet;
+
+use super::{Conflict, Entry, MAX_CONFLICTS, Matchers, Methods, Pattern, hash};
+use crate::resource::pattern::path_regex::PathRegex;
+use crate::resource::pattern::route::{Mixed, Rest, Segment};
+
+#[derive(Debug, Clone)]
+pub(super) struct Trie<T> {
+    pub(super) root: Node<T>,
+    /// The routes with a `~regex` path.
+    pub(super) searched: Routes<T>,
+    /// Their regular expressions, if there are several.
+    pub(super) set: Option<Arc<RegexSet>>,
+}
+
+/// In the order of precedence.
+type Routes<T> = Box<[Arc<Route<T>>]>;
+
+/// The possible continuations of a path, in the order in which they are checked.
+#[derive(Debug, Clone)]
+pub(super) struct Node<T> {
+    /// The static segment that leads here.
+    literal: Box<str>,
+    statics: Buckets<Arc<Self>>,
+    pub(super) mixed: Vec<(Mixed, Arc<Self>)>,
+    pub(super) parameter: Option<Arc<Self>>,
+    pub(super) star: Option<Arc<Self>>,
+    pub(super) ends: Routes<T>,
+    pub(super) rests: Routes<T>,
+    /// The highest priority in this node and its descendants. `None` if they have no routes.
+    pub(super) priority: Option<i32>,
+}
+
+/// One path of a route.
+#[derive(Debug)]
+pub(super) struct Route<T> {
+    name: Box<str>,
+    pub(super) priority: i32,
+    pub(super) methods: Methods,
+    pub(super) matchers: Matchers,
+    pub(super) names: Box<[String]>,
+    pub(super) rest: Option<Rest>,
+    /// That of the rest, or of the whole path.
+    pub(super) regex: Option<Box<PathRegex>>,
+    pub(super) is_fixed: bool,
+    /// The pattern as written.
+    pub(super) path: Box<str>,
+    pub(super) is_twin: bool,
+    doubled: bool,
+    pub(super) value: T,
+}
+
+/// A change at one path. All removals there come before the additions.
+pub(super) struct Edit<T> {
+    /// `None` for a `~regex` path.
+    segments: Option<Vec<Segment>>,
+    action: Action<T>,
+}
+
+enum Action<T> {
+    Add(Arc<Route<T>>),
+    /// Removes the entries with this name.
+    Remove(String),
+}
+
+impl<T> Edit<T> {
+    pub(super) fn add(entry: Entry<T>) -> Self {
+        let pattern = entry.pattern;
+        let (is_searched, is_fixed) = (pattern.is_searched(), pattern.is_fixed());
+        let route = Route {
+            name: entry.name.into(),
+            priority: entry.priority,
+            methods: entry.methods,
+            matchers: entry.matchers,
+            is_fixed,
+            path: pattern.as_str().into(),
+            is_twin: pattern.is_twin,
+            doubled: pattern.doubled,
+            names: pattern.names.into(),
+            rest: pattern.rest,
+            regex: pattern.regex.map(Box::new),
+            value: entry.value,
+        };
+        Self {
+            segments: (!is_searched).then_some(pattern.segments),
+            action: Action::Add(Arc::new(route)),
+        }
+    }
+
+    pub(super) fn remove(name: String, pattern: Pattern) -> Self {
+        Self {
+            segments: (!pattern.is_searched()).then_some(pattern.segments),
+            action: Action::Remove(name),
+        }
+    }
+}
+
+impl<T> Default for Trie<T> {
+    fn default() -> Self {
+        Self {
+            root: Node::new(""),
+            searched: Box::default(),
+            set: None,
+        }
+    }
+}
+
+impl<T: Clone> Trie<T> {
+    /// A copy with these changes.
+    ///
+    /// # Errors
+    /// As for [`Router::build`](super::Router::build).
+    pub(super) fn changed(&self, edits: Vec<&Edit<T>>) -> Result<Self, Vec<Conflict>> {
+        let (mut next, mut conflicts) = (self.clone(), Vec::new());
+        let (searched, others): (Vec<_>, _) =
+            edits.into_iter().partition(|edit| edit.segments.is_none());
+        next.root.edit(0, others, &mut conflicts);
+        if !searched.is_empty() {
+            next.searched = edited(&self.searched, &searched, |_| true, &mut conflicts);
+        }
+        if !conflicts.is_empty() {
+            conflicts.sort_by(|a, b| {
+                (&a.name, &a.path, &a.other_name).cmp(&(&b.name, &b.path, &b.other_name))
+            });
+            return Err(conflicts);
+        }
+        let regexes = || {
+            next.searched
+                .iter()
+                .filter_map(|route| route.regex.as_deref())
+        };
+        let known = self
+            .searched
+            .iter()
+            .filter_map(|route| route.regex.as_deref());
+        if !regexes().eq(known) {
+            let set = (next.searched.len() > 1).then(|| PathRegex::set(regexes()));
+            next.set = set.flatten().map(Arc::new);
+        }
+        Ok(next)
+    }
+}
+
+impl<T> Trie<T> {
+    /// The highest priority of its routes. `None` if it has none.
+    pub(super) fn priority(&self) -> Option<i32> {
+        let searched = self.searched.first().map(|route| route.priority);
+        self.root.priority.max(searched)
+    }
+}
+
+impl<T> Node<T> {
+    fn new(literal: &str) -> Self {
+        Self {
+            literal: literal.into(),
+            statics: Buckets::default(),
+            mixed: Vec::new(),
+            parameter: None,
+            star: None,
+            ends: Box::default(),
+            rests: Box::default(),
+            priority: None,
+        }
+    }
+
+    /// The child for a static segment.
+    #[inline]
+    pub(super) fn child(&self, segment: &str) -> Option<&Arc<Self>> {
+        if self.statics.is_empty() {
+            return None;
+        }
+        self.statics
+            .find(hash(segment), |child| *child.literal == *segment)
+    }
+
+    pub(super) fn children(&self) -> impl Iterator<Item = &Arc<Self>> {
+        let mixed = self.mixed.iter().map(|(_, child)| child);
+        let others = mixed.chain(&self.parameter).chain(&self.star);
+        others.chain(self.statics.values())
+    }
+}
+
+impl<T: Clone> Node<T> {
+    /// Applies edits whose first `depth` segments lead to this node.
+    fn edit(&mut self, depth: usize, edits: Vec<&Edit<T>>, conflicts: &mut Vec<Conflict>) {
+        let added = edits.iter().filter_map(|edit| match &edit.action {
+            Action::Add(route) => Some(route.priority),
+            Action::Remove(_) => None,
+        });
+        let added = added.max();
+        let limit = self.priority.max(added);
+
+        let (mut here, mut parameter, mut star) = (Vec::new(), Vec::new(), Vec::new());
+        let mut statics = BTreeMap::<&str, Vec<_>>::new();
+        let mut mixed = Vec::<(&Mixed, Vec<_>)>::new();
+        for edit in edits {
+            match edit.segments.as_ref().and_then(|all| all.get(depth)) {
+                None => here.push(edit),
+                Some(Segment::Static(literal)) => statics.entry(literal).or_default().push(edit),
+                Some(Segment::Parameter) => parameter.push(edit),
+                Some(Segment::Star) => star.push(edit),
+                Some(Segment::Mixed(segment)) => {
+                    let at = mixed.partition_point(|(known, _)| known.precedes(segment));
+                    match mixed.get_mut(at).filter(|(known, _)| *known == segment) {
+                        Some((_, edits)) => edits.push(edit),
+                        None => mixed.insert(at, (segment, vec![edit])),
+                    }
+                }
+            }
+        }
+        if !here.is_empty() {
+            self.ends = edited(&self.ends, &here, |route| route.rest.is_none(), conflicts);
+            self.rests = edited(&self.rests, &here, |route| route.rest.is_some(), conflicts);
+        }
+        let mut below = |old: Option<Arc<Self>>, literal: &str, edits: Vec<&Edit<T>>| {
+            if edits.is_empty() {
+                return old;
+            }
+            let mut child = old.map_or_else(|| Self::new(literal), Arc::unwrap_or_clone);
+            child.edit(depth + 1, edits, conflicts);
+            child.priority.is_some().then(|| Arc::new(child))
+        };
+        for (literal, edits) in statics {
+            let child = below(self.child(literal).cloned(), literal, edits);
+            self.statics
+                .set(hash(literal), |known| *known.literal == *literal, child);
+        }
+        for (segment, edits) in mixed {
+            let at = self
+                .mixed
+                .partition_point(|(known, _)| known.precedes(segment));
+            let is_known = self
+                .mixed
+                .get(at)
+                .is_some_and(|(known, _)| known == segment);
+            let old = is_known.then(|| self.mixed.remove(at).1);
+            if let Some(child) = below(old, "", edits) {
+                self.mixed.insert(at, (segment.clone(), child));
+            }
+        }
+        self.parameter = below(self.parameter.take(), "", parameter);
+        self.star = below(self.star.take(), "", star);
+        // Unless a new route has the highest priority, a removal may have lowered it.
+        self.priority = match added == limit {
+            true => limit,
+            false => self.highest(limit),
+        };
+    }
+
+    /// The highest priority here and below, which is at most `limit`. Usually the first child has it.
+    fn highest(&self, limit: Option<i32>) -> Option<i32> {
+        let own = self.ends.first().into_iter().chain(self.rests.first());
+        let own = own.map(|route| Some(route.priority));
+        let mut highest = None;
+        for priority in own.chain(self.children().map(|child| child.priority)) {
+            highest = highest.max(priority);
+            if highest == limit {
+                break;
+            }
+        }
+        highest
+    }
+}
+
+/// Applies the edits at a path to one of its lists. Only the new routes for which `belongs` holds are added.
+fn edited<T>(
+    old: &Routes<T>,
+    edits: &[&Edit<T>],
+    belongs: impl Fn(&Route<T>) -> bool,
+    conflicts: &mut Vec<Conflict>,
+) -> Routes<T> {
+    let (mut removed, mut added) = (HashSet::new(), Vec::new());
+    for edit in edits {
+        match &edit.action {
+            Action::Add(route) => added.extend(belongs(route).then_some(route)),
+            Action::Remove(name) => drop(removed.insert(name.as_str())),
+        }
+    }
+    let mut all: Vec<_> = old
+        .iter()
+        .filter(|route| !removed.contains(&*route.name))
+        .collect();
+    // A removal keeps the order and causes no conflict.
+    let has_grown = !added.is_empty();
+    all.append(&mut added);
+    if has_grown && all.len() > 1 {
+        all.sort_by(|a, b| a.order(b));
+        check(&mut all, conflicts);
+    }
+    all.into_iter().cloned().collect()
+}
+
+/// Finds the conflicts in a sorted list, and removes the paths that a route repeats.
+fn check<T>(routes: &mut Vec<&Arc<Route<T>>>, conflicts: &mut Vec<Conflict>) {
+    // Entries that may differ only in their methods.
+    let mut alike: HashMap<_, Vec<&Arc<Route<T>>>> = HashMap::new();
+    routes.retain(|&route| {
+        let room = MAX_CONFLICTS - conflicts.len();
+        // Where twins overlap, their declared patterns have the conflict.
+        if route.is_twin || room == 0 {
+            return true;
+        }
+        let key = (
+            route.rest,
+            route.priority,
+            route.methods.is_all(),
+            route.matchers.identity(),
+            route.regex.as_deref().map(PathRegex::as_str),
+        );
+        let group = alike.entry(key).or_default();
+        let overlapping = group
+            .iter()
+            .filter(|other| other.methods.overlaps(&route.methods))
+            .filter(|other| {
+                let doubled = route.doubled || other.doubled;
+                !doubled || route.name == other.name || route.path == other.path
+            });
+        if (overlapping.clone()).any(|other| other.name == route.name && other.names == route.names)
+        {
+            return false;
+        }
+        conflicts.extend(overlapping.take(room).map(|other| Conflict {
+            name: other.name.to_string(),
+            path: other.path.to_string(),
+            other_name: route.name.to_string(),
+            other_path: route.path.to_string(),
+        }));
+        group.push(route);
+        true
+    });
+}
+
+impl<T> Route<T> {
+    /// The order of precedence in a list.
+    fn order(&self, other: &Self) -> Ordering {
+        let rank = |route: &Self| {
+            let more = Reverse((
+                route.priority,
+                !route.is_twin,
+                route.regex.as_ref().map(|regex| regex.as_str().len()),
+                route.matchers.count(),
+                !route.methods.is_all(),
+            ));
+            (more, route.rest, route.doubled)
+        };
+        let names = || (&self.name, &self.path).cmp(&(&other.name, &other.path));
+        rank(self).cmp(&rank(other)).then_with(names)
+    }
+}

@@ -1,0 +1,491 @@
+//! A snapshot that was compiled change by change equals one that was compiled at once: in its routing, consumers,
+//! warnings and errors. It also shares the routes that a change does not affect.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dgate::config::{Node, PluginUse};
+use dgate::control::{ChangeSet, Ledger, Options};
+use dgate::resource::{Key, Kind, Spec, State, read_bundle};
+use dgate::snapshot::{Compiler, Globals, Problem, Route, Routed, Snapshot};
+use dgate::{Body, DGate};
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+const HOSTS: [&str; 4] = ["a.test", "x.b.test", "other.test", "shop.test"];
+const PATHS: [&str; 9] = [
+    "/",
+    "/a",
+    "/a/",
+    "/a/1",
+    "/a/x-y",
+    "/a/b/c",
+    "/b",
+    "/b/7",
+    "/oidc/callback",
+];
+const KEYS: [&str; 4] = ["k0", "k1", "k2", "k3"];
+
+/// A state, and the snapshot that has followed its changes.
+struct Follower {
+    compiler: Compiler,
+    /// It also accepts invalid states, because it does not compile them.
+    ledger: Ledger,
+    state: Arc<State>,
+    snapshot: Snapshot,
+}
+
+impl Follower {
+    async fn new(plugins: Vec<PluginUse>) -> Self {
+        let gateway = DGate::builder().build().await.unwrap();
+        let registry = gateway.control().registry().clone();
+        let ledger = Ledger::in_memory().unwrap();
+        let mut follower = Self {
+            compiler: Compiler::new(registry, Globals { plugins, via: None }),
+            state: ledger.published(),
+            ledger,
+            snapshot: Snapshot::default(),
+        };
+        assert!(follower.change(bundle(json!({
+            "namespaces": [{"name": "default"}, {"name": "shop"}],
+            "services": [{"name": "s0", "urls": ["http://127.0.0.1:1"]}],
+        }))));
+        follower
+    }
+
+    fn write(&self, change: ChangeSet) -> bool {
+        let (index, now) = (self.ledger.last_applied() + 1, SystemTime::now());
+        let written = self
+            .ledger
+            .apply(index, now.into(), change, &Options::default());
+        written.is_ok()
+    }
+
+    /// Compiles a change in both ways, and compares the results. Undoes it if it is invalid.
+    fn change(&mut self, change: ChangeSet) -> bool {
+        let about = format!("{:?}", change.ops);
+        if !self.write(change) {
+            return false;
+        }
+        let next = self.ledger.published();
+        let stepwise = self.compiler.compile(&next, Some(&self.snapshot));
+        match (stepwise, self.compiler.compile(&next, None)) {
+            (Ok(stepwise), Ok(whole)) => {
+                for (one, other) in behaviour(&stepwise).iter().zip(behaviour(&whole)) {
+                    assert_eq!(*one, other, "after {about}");
+                }
+                (self.state, self.snapshot) = (next, stepwise);
+                true
+            }
+            (stepwise, whole) => {
+                assert_eq!(errors(stepwise), errors(whole), "after {about}");
+                self.undo(&next);
+                false
+            }
+        }
+    }
+
+    fn undo(&self, invalid: &State) {
+        let mut undo = ChangeSet::default();
+        for (key, old) in self.state.all() {
+            if invalid.get(key).is_none_or(|new| new.spec != old.spec) {
+                undo.ops.extend(ChangeSet::put(old.spec.clone()).ops);
+            }
+        }
+        for (key, _) in invalid
+            .all()
+            .filter(|(key, _)| self.state.get(key).is_none())
+        {
+            undo.ops.extend(ChangeSet::delete(key.clone()).ops);
+        }
+        assert!(self.write(undo));
+    }
+
+    fn route(&self, host: &str, path: &str) -> Option<Arc<Route>> {
+        match routed(&self.snapshot, "GET", host, path) {
+            Routed::Route(route, _) => Some(route),
+            _ => None,
+        }
+    }
+}
+
+fn bundle(bundle: Value) -> ChangeSet {
+    ChangeSet::bundle(read_bundle(&Node::from_json(&bundle)).unwrap())
+}
+
+fn put(kind: Kind, json: Value) -> ChangeSet {
+    ChangeSet::put(Spec::read(kind, &Node::from_json(&json), "").unwrap())
+}
+
+fn delete(kind: Kind, name: &str) -> ChangeSet {
+    ChangeSet::delete(Key::new(kind, "default", name))
+}
+
+fn routed(snapshot: &Snapshot, method: &str, host: &str, path: &str) -> Routed {
+    let request = http::Request::builder().method(method).uri(path);
+    snapshot.route(host, &mut request.body(Body::default()).unwrap())
+}
+
+fn errors(result: Result<Snapshot, Vec<Problem>>) -> Vec<String> {
+    let problems = result.err().into_iter().flatten();
+    let mut errors: Vec<_> = problems.map(|problem| format!("{problem:?}")).collect();
+    errors.sort();
+    errors
+}
+
+/// What clients and administrators see of a snapshot.
+fn behaviour(snapshot: &Snapshot) -> Vec<String> {
+    let mut warnings: Vec<_> = snapshot.warnings().map(|w| format!("{w:?}")).collect();
+    warnings.sort();
+    let mut seen = vec![warnings.join("\n")];
+    let owners = |consumers: Option<&Arc<dgate::consumer::Consumers>>| {
+        let owner = |key| Some(format!("{:?}", consumers?.by_key(key)?.identity()));
+        let password = consumers.and_then(|all| all.any_password());
+        format!(
+            "{consumers:?} {:?} {:?}",
+            KEYS.map(owner),
+            password.map(|p| &p.username)
+        )
+    };
+    seen.extend(["default", "shop"].map(|namespace| owners(snapshot.consumers(namespace))));
+    for (host, path) in HOSTS.iter().flat_map(|host| PATHS.map(|path| (host, path))) {
+        for method in ["GET", "POST"] {
+            let result = match routed(snapshot, method, host, path) {
+                Routed::Route(route, params) => {
+                    let info = &route.info;
+                    let names = (
+                        &info.namespace,
+                        &info.name,
+                        &info.paths,
+                        &info.namespace_tags,
+                    );
+                    let consumers = owners(info.consumers.as_ref());
+                    format!("{names:?} {params:?} {:?} {consumers}", info.service_urls)
+                }
+                Routed::MethodNotAllowed(methods) => methods.allow_header(),
+                Routed::NotFound => "404".to_owned(),
+            };
+            seen.push(format!("{method} {host}{path}: {result}"));
+        }
+    }
+    seen
+}
+
+/// A change of one resource. There are few names and values, so that references and conflicts are frequent.
+fn random_change(random: &mut Rng) -> ChangeSet {
+    let mut pick = |values: Value| {
+        let values = values.as_array().unwrap();
+        values[random.usize(..values.len())].clone()
+    };
+    let namespace = pick(json!(["default", "default", "default", "shop"]));
+    let plugins = pick(json!([
+        [], [], [], [], [], [],
+        [{"name": "key-auth"}],
+        [{"name": "key-auth", "config": {"anonymous": "c0"}}],
+        [{"name": "mock", "config": {"body": "${secret:x0}"}}],
+        [{"name": "traffic-split", "config": {"rules": [{"backends": [{"service": "s1"}]}]}}],
+        [{"name": "oidc", "config": {"issuer": "https://127.0.0.1:1", "client_id": "c", "client_secret": "s"}}],
+    ]));
+    let kind = pick(json!([
+        "rt", "rt", "rt", "rt", "rt", "rt", "svc", "svc", "con", "con", "dom", "sec", "ns", "mod"
+    ]));
+    let kind = Kind::parse(kind.as_str().unwrap()).unwrap();
+    let patterns = json!([
+        "/**",
+        "/a",
+        "/a/",
+        "/a/**",
+        "/a/{id}",
+        "/a/{other}",
+        "/a/*",
+        "/a/{x}-{y}",
+        "/a/{n:[0-9]+}",
+        "/a/{*rest}",
+        "/a//b/c",
+        "/a/b/c",
+        "/b/:id",
+        "/b",
+        "/oidc/callback",
+        "~^/b/(?<n>[0-9])",
+        "~^/a/.",
+        "/{bad",
+    ]);
+    let mut resource = match kind {
+        Kind::Route => json!({
+            "name": pick(json!(["r0", "r1", "r2", "r3", "r4", "r5", "r6", "r7"])),
+            "paths": [pick(patterns.clone()), pick(patterns)],
+            "hosts": pick(json!([[], [], [], ["a.test"], ["*.b.test", "a.test"], ["*.test"], ["x.*"], ["shop.test"]])),
+            "methods": pick(json!([[], [], ["GET"], ["POST"], ["GETT"]])),
+            "priority": pick(json!([0, 0, 0, 1, -1])),
+            "trailing_slash": pick(json!(["strict", "strict", "ignore", "redirect"])),
+            "service": pick(json!(["s0", "s0", "s0", "s1"])),
+            "modules": pick(json!([[], [], [], [], ["m0"]])),
+            "plugins": plugins,
+        }),
+        Kind::Service => json!({
+            "name": pick(json!(["s0", "s1"])),
+            "urls": [pick(json!(["http://127.0.0.1:1", "http://127.0.0.1:2"]))],
+            "circuit_breaker": pick(json!([null, null, {"fallback": {"service": "s1"}}])),
+            "plugins": plugins,
+        }),
+        Kind::Consumer => json!({
+            "name": pick(json!(["c0", "c1", "c2"])),
+            "groups": pick(json!([[], ["staff"], ["a - b"]])),
+            "credentials": [
+                {"key": pick(json!(KEYS))},
+                {"basic": {"username": pick(json!(["u0", "u1", "u2", "u3", "u4"])), "password": "p"}},
+            ],
+        }),
+        Kind::Domain => json!({"name": "d0", "patterns": [pick(json!(["shop.test", "a.test"]))]}),
+        Kind::Secret => json!({"name": "x0", "data": pick(json!(["one", "two\n"]))}),
+        Kind::Module => json!({
+            "name": "m0",
+            "source": pick(json!(["export const x = 1;", "export function requestModifier() {}"])),
+        }),
+        _ => {
+            return put(
+                kind,
+                json!({"name": namespace, "plugins": plugins, "tags": [pick(json!(["t", "u"]))]}),
+            );
+        }
+    };
+    resource["namespace"] = namespace;
+    if resource["name"] == "s1" {
+        // A service that is its own fallback could not be deleted again.
+        resource["circuit_breaker"] = Value::Null;
+    }
+    let spec = Spec::read(kind, &Node::from_json(&resource), "").unwrap();
+    match random.usize(..5) {
+        0 => ChangeSet::delete(spec.key()),
+        _ => ChangeSet::put(spec),
+    }
+}
+
+#[tokio::test]
+async fn random_changes_give_the_result_of_a_full_compilation() {
+    let of_secret = PluginUse::new("mock", json!({"body": "${secret:x0}"}));
+    let globals = [
+        vec![],
+        vec![PluginUse::new("key-auth", json!({}))],
+        vec![of_secret],
+    ];
+    for (seed, plugins) in (1..).zip(globals) {
+        let (mut follower, mut random) = (Follower::new(plugins).await, Rng::with_seed(seed));
+        let accepted = (0..200)
+            .filter(|_| follower.change(random_change(&mut random)))
+            .count();
+        assert!(
+            (40..190).contains(&accepted),
+            "seed {seed}: {accepted} changes were valid"
+        );
+    }
+}
+
+#[tokio::test]
+async fn changed_and_deleted_routes_stop_matching() {
+    let mut follower = Follower::new(Vec::new()).await;
+    let route = |name: &str, path: &str, mut more: Value| {
+        (more["name"], more["paths"], more["service"]) = (name.into(), json!([path]), "s0".into());
+        put(Kind::Route, more)
+    };
+    let at = |name, path| route(name, path, json!({}));
+    let steps = [
+        // A path that changes back and forth is free again, and does not conflict with its own route.
+        (at("one", "/a"), true, Some("one")),
+        (at("one", "/b"), true, None),
+        (at("one", "/a"), true, Some("one")),
+        (at("one", "/b"), true, None),
+        (at("two", "/a"), true, Some("two")),
+        // A rejected change does not affect the next one.
+        (at("one", "/a"), false, Some("two")),
+        (delete(Kind::Route, "two"), true, None),
+        (at("one", "/a"), true, Some("one")),
+        // A priority counts when it rises and when it falls, also against a host.
+        (
+            route("wide", "/**", json!({"priority": 5})),
+            true,
+            Some("wide"),
+        ),
+        (
+            route("host", "/**", json!({"hosts": ["*.test"]})),
+            true,
+            Some("wide"),
+        ),
+        (at("wide", "/**"), true, Some("host")),
+        // The longer wildcard wins, although it is newer. A host is removed with its last route.
+        (
+            route("near", "/**", json!({"hosts": ["*.b.test"]})),
+            true,
+            Some("near"),
+        ),
+        (
+            route("near", "/**", json!({"hosts": ["a.test"]})),
+            true,
+            Some("host"),
+        ),
+        (delete(Kind::Route, "host"), true, Some("one")),
+        (delete(Kind::Route, "one"), true, Some("wide")),
+        // A regular expression that is deleted shifts the others.
+        (at("first", "~^/none/at/all"), true, Some("wide")),
+        (at("second", "~^/a$"), true, Some("second")),
+        (at("third", "~^/b"), true, Some("second")),
+        (delete(Kind::Route, "first"), true, Some("second")),
+        (delete(Kind::Route, "second"), true, Some("wide")),
+    ];
+    for (at, (change, is_valid, expected)) in steps.into_iter().enumerate() {
+        assert_eq!(follower.change(change), is_valid, "step {at}");
+        let route = follower.route("x.b.test", "/a");
+        assert_eq!(
+            route.as_ref().map(|route| &*route.info.name),
+            expected,
+            "step {at}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn replaced_and_deleted_keys_stop_working() {
+    let mut follower = Follower::new(Vec::new()).await;
+    let guarded = json!({"name": "r", "paths": ["/a"], "service": "s0", "plugins": ["key-auth"]});
+    assert!(follower.change(put(Kind::Route, guarded)));
+    let consumer = |name: &str, keys: &[&str], group: &str| {
+        let credentials: Vec<_> = keys.iter().map(|key| json!({"key": key})).collect();
+        json!({"name": name, "credentials": credentials, "groups": [group]})
+    };
+    let one = |name, keys, group| put(Kind::Consumer, consumer(name, keys, group));
+    let swap = json!({"consumers": [consumer("ann", &["k0"], "e"), consumer("bob", &["k1"], "e")]});
+    let steps = [
+        (one("ann", &["k0"], "a"), Some("ann a")),
+        // An unchanged key leads to the changed consumer.
+        (one("ann", &["k0"], "b"), Some("ann b")),
+        (one("ann", &[], "b"), None),
+        (one("ann", &["k0"], "b"), Some("ann b")),
+        (delete(Kind::Consumer, "ann"), None),
+        (one("ann", &["k0"], "c"), Some("ann c")),
+        // A replaced key is invalid, and free for others.
+        (one("ann", &["k1"], "c"), None),
+        (one("bob", &["k0"], "d"), Some("bob d")),
+        (bundle(swap), Some("ann e")),
+    ];
+    for (at, (change, expected)) in steps.into_iter().enumerate() {
+        assert!(follower.change(change), "step {at}");
+        let route = follower.route("a.test", "/a").unwrap();
+        let found = route
+            .info
+            .consumers
+            .as_ref()
+            .and_then(|all| all.by_key("k0"));
+        let found =
+            found.map(|found| format!("{} {}", found.consumer.name, found.consumer.groups[0]));
+        assert_eq!(found.as_deref(), expected, "step {at}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_compiles_only_the_routes_that_depend_on_it() {
+    let mut follower = Follower::new(Vec::new()).await;
+    let service =
+        |name: &str, port: u16| json!({"name": name, "urls": [format!("http://127.0.0.1:{port}")]});
+    let route =
+        |n: usize| json!({"name": format!("r{n}"), "paths": [format!("/r{n}")], "service": "s0"});
+    let mut routes: Vec<_> = (0..300).map(route).collect();
+    routes[7]["service"] = "s1".into();
+    routes[150]["plugins"] = json!(["key-auth"]);
+    routes[200]["plugins"] = json!([{"name": "traffic-split", "config": {"rules": [{"backends": [{"service": "s1"}]}]}}]);
+    assert!(follower.change(bundle(
+        json!({"services": [service("s1", 1)], "routes": routes})
+    )));
+    let changes: [(_, &[usize]); _] = [
+        (put(Kind::Route, route(300)), &[300]),
+        (delete(Kind::Route, "r99"), &[99]),
+        (put(Kind::Service, service("s2", 1)), &[]),
+        (put(Kind::Service, service("s1", 2)), &[7, 200]),
+        (put(Kind::Consumer, json!({"name": "ann"})), &[150]),
+    ];
+    let all = |follower: &Follower| {
+        Vec::from_iter((0..=300).map(|n| follower.route("a.test", &format!("/r{n}"))))
+    };
+    for (change, expected) in changes {
+        let before = all(&follower);
+        assert!(follower.change(change));
+        let after = all(&follower);
+        let differs =
+            |n: &usize| before[*n].as_ref().map(Arc::as_ptr) != after[*n].as_ref().map(Arc::as_ptr);
+        assert_eq!(Vec::from_iter((0..=300).filter(differs)), expected);
+    }
+}
+
+#[tokio::test]
+async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
+    let mut follower = Follower::new(Vec::new()).await;
+    // A secret of namespace `default` would lead to a full compilation.
+    let in_shop = |kind: Kind, mut resource: Value| {
+        resource["namespace"] = "shop".into();
+        put(kind, resource)
+    };
+    let secret = |data: &str| in_shop(Kind::Secret, json!({"name": "x", "data": data}));
+    let module = |n: u8| {
+        let source = format!("export function requestModifier() {{}} // {n}");
+        in_shop(Kind::Module, json!({"name": "m", "source": source}))
+    };
+    let service = |name: &str, port: u16, breaker: Value| {
+        let urls = [format!("http://127.0.0.1:{port}")];
+        let service = json!({"name": name, "urls": urls, "circuit_breaker": breaker});
+        in_shop(Kind::Service, service)
+    };
+    let route = |name: &str, mut more: Value| {
+        (more["name"], more["paths"]) = (name.into(), json!([format!("/{name}")]));
+        in_shop(Kind::Route, more)
+    };
+    let domain = |host: &str| {
+        let domain = json!({"name": "d", "patterns": ["shop.test", host]});
+        in_shop(Kind::Domain, domain)
+    };
+    let mock = json!({"name": "mock", "config": {"body": "${secret:x}"}});
+    let start = [
+        domain("one.test"),
+        secret("one"),
+        module(1),
+        service("s", 1, Value::Null),
+        service("spare", 1, Value::Null),
+        service("first", 1, json!({"fallback": {"service": "spare"}})),
+        route("plain", json!({"service": "s"})),
+        route("secret", json!({"service": "s", "plugins": [mock]})),
+        route("module", json!({"service": "s", "modules": ["m"]})),
+        route("fallback", json!({"service": "first"})),
+    ];
+    for (at, change) in start.into_iter().enumerate() {
+        assert!(follower.change(change), "resource {at}");
+    }
+    let names = ["plain", "secret", "module", "fallback"];
+    let tagged = put(Kind::Namespace, json!({"name": "shop", "tags": ["t"]}));
+    let changes: [(ChangeSet, &[&str]); 5] = [
+        (domain("two.test"), &[]),
+        (secret("two"), &["secret"]),
+        (module(2), &["module"]),
+        (service("spare", 2, Value::Null), &["fallback"]),
+        (tagged, &names),
+    ];
+    let all = |follower: &Follower| {
+        names.map(|name| follower.route("shop.test", &format!("/{name}")).unwrap())
+    };
+    for (change, expected) in changes {
+        let before = all(&follower);
+        assert!(follower.change(change));
+        let after = all(&follower);
+        let differing = (0..names.len()).filter(|at| !Arc::ptr_eq(&before[*at], &after[*at]));
+        assert_eq!(Vec::from_iter(differing.map(|at| names[at])), expected);
+    }
+}
+
+#[tokio::test]
+async fn the_longest_path_can_be_added_and_deleted() {
+    let mut follower = Follower::new(Vec::new()).await;
+    // A change of the router recurses once per segment.
+    let path = "/x".repeat(256);
+    let route = json!({"name": "deep", "paths": [path], "service": "s0"});
+    assert!(follower.change(put(Kind::Route, route)));
+    assert!(follower.route("a.test", &path).is_some());
+    assert!(follower.change(delete(Kind::Route, "deep")));
+    assert!(follower.route("a.test", &path).is_none());
+}
