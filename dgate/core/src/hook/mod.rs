@@ -155,6 +155,12 @@ pub trait Hooks: Send + Sync + 'static {
         std::any::type_name::<Self>()
     }
 
+    /// Whether the hooks can see the extensions of a request. If not, the exchange need not be in them.
+    #[doc(hidden)]
+    fn sees_extensions(&self) -> bool {
+        true
+    }
+
     /// Runs before each attempt and chooses its target. `None` leaves the choice to the next module, or to the load
     /// balancer.
     async fn fetch_upstream(&self, _ctx: &Exchange, _head: &Parts) -> Flow<Option<Target>> {
@@ -204,5 +210,15 @@ pub trait Hooks: Send + Sync + 'static {
     /// Runs if there is no response. Return the error to pass it to the next handler further out.
     async fn error_handler(&self, _ctx: &Exchange, err: Error) -> Result<Response, Error> {
         Err(err)
+    }
+}
+
+/// Prepares a request for hooks, which may also read the exchange from it.
+fn prepare(hooks: &dyn Hooks, ctx: &Exchange, req: &mut Request) {
+    if Exchange::of(req).is_none() {
+        match hooks.sees_extensions() {
+            true => ctx.attach(req),
+            false => ctx.adopt_upgrade(req),
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! exchange and run at the end of the stack, so that all request modifiers have run by then.
 
 use super::timed::Timed;
-use super::{Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, request_handler};
+use super::{Flow, Guard, HookSet, Hooks, Interrupt, fetch_upstream, prepare, request_handler};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind, catch_panic};
 use crate::exchange::Exchange;
@@ -161,10 +161,7 @@ impl Answer for Module {
             let (answer, hooks) = (self.inner.answer_in(ctx.clone(), req), self.hooks.clone());
             return Box::pin(async move { way_out(&*hooks, points, &ctx, answer).await });
         }
-        // Hooks also read the exchange from the request.
-        if Exchange::of(&req).is_none() {
-            ctx.attach(&mut req);
-        }
+        prepare(&*self.hooks, &ctx, &mut req);
         let this = Self {
             inner: self.inner.clone(),
             hooks: self.hooks.clone(),
@@ -270,9 +267,7 @@ fn modify_request<'a>(
     // An `async fn` would store the request beside the future of the hook.
     hooks.request_modifier(ctx, req).map(|flow| match flow {
         Ok(mut req) => {
-            if Exchange::of(&req).is_none() {
-                ctx.attach(&mut req);
-            }
+            prepare(hooks, ctx, &mut req);
             Ok(Ok(req))
         }
         Err(stop) => stop.into_result(hooks, "request_modifier").map(Err),

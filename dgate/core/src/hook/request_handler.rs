@@ -16,14 +16,12 @@
 //! ```
 
 use super::single::hook_layer;
-use super::{Flow, Hooks};
+use super::{Flow, Hooks, prepare};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::error::{Error, ErrorKind};
 use crate::exchange::Exchange;
-use crate::pipeline::next::{self, Handler, Next};
+use crate::pipeline::next::{self, Handler, Hiding, Next};
 use crate::pipeline::{Answer, Pipeline};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture as Borrowing;
 use std::future::{Future, ready};
 use std::sync::Arc;
 
@@ -52,7 +50,7 @@ fn answer(
     mut req: Request,
 ) -> BoxFuture<Result<Response, BoxError>> {
     let next = Next::of(Exchange::ensure(&mut req), inner);
-    next::call(handler_of(hooks), next, req)
+    handler_of(hooks).call(next, req)
 }
 
 /// The request handler among some hooks.
@@ -61,14 +59,18 @@ pub(super) fn handler_of(hooks: Arc<dyn Hooks>) -> Arc<dyn Handler> {
 }
 
 impl Handler for Arc<dyn Hooks> {
-    fn handle<'a>(
-        &'a self,
-        ctx: &'a Exchange,
-        req: Request,
+    fn call(
+        self: Arc<Self>,
         next: Next,
-    ) -> Borrowing<'a, Result<Response, BoxError>> {
-        let flow = self.request_handler_with_next(ctx, req, next);
-        Box::pin(flow.map(|flow| flow.or_else(|stop| stop.into_result(&**self, "request_handler"))))
+        mut req: Request,
+    ) -> BoxFuture<Result<Response, BoxError>> {
+        let ctx = next.exchange().clone();
+        prepare(&**self, &ctx, &mut req);
+        Box::pin(async move {
+            let _hiding = Hiding::begin(&ctx);
+            let flow = self.request_handler_with_next(&ctx, req, next).await;
+            flow.or_else(|stop| stop.into_result(&**self, "request_handler"))
+        })
     }
 }
 
@@ -78,13 +80,16 @@ pub struct Handlers;
 
 impl Answer for Handlers {
     fn answer(&self, mut req: Request) -> BoxFuture<Result<Response, BoxError>> {
+        self.answer_in(Exchange::ensure(&mut req), req)
+    }
+
+    fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         thread_local! {
             // One for each worker, so that they share no reference count.
             static NOT_FOUND: Pipeline = Pipeline::of(NotFound);
         }
-        let ctx = Exchange::ensure(&mut req);
         match NOT_FOUND.with(|service| next::recorded(&ctx, service)) {
-            Some((handler, next)) => next::call(handler, next, req),
+            Some((handler, next)) => handler.call(next, req),
             None => {
                 let cause = "the route has neither a service nor a request handler";
                 Box::pin(ready(Err(Error::new(ErrorKind::Internal)

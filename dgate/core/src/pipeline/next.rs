@@ -6,17 +6,13 @@
 use super::{Answer, Pipeline};
 use crate::body::{BoxError, BoxFuture, Request, Response};
 use crate::exchange::Exchange;
-use futures_util::future::BoxFuture as Borrowing;
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// A request handler, without the other hooks.
 pub(crate) trait Handler: Send + Sync + 'static {
-    fn handle<'a>(
-        &'a self,
-        ctx: &'a Exchange,
-        req: Request,
-        next: Next,
-    ) -> Borrowing<'a, Result<Response, BoxError>>;
+    /// Calls the handler, within a [`Hiding`].
+    fn call(self: Arc<Self>, next: Next, req: Request) -> BoxFuture<Result<Response, BoxError>>;
 }
 
 /// The rest of a route behind a request handler: the handlers that are listed later, and then the service.
@@ -64,8 +60,7 @@ impl Next {
             service,
         } = self.clone();
         if !handlers.is_empty() {
-            return call(
-                handlers.remove(0),
+            return handlers.remove(0).call(
                 Self {
                     ctx,
                     handlers,
@@ -85,6 +80,10 @@ impl Next {
     #[must_use]
     pub fn with_service(self, service: Pipeline) -> Self {
         Self { service, ..self }
+    }
+
+    pub(crate) fn exchange(&self) -> &Exchange {
+        &self.ctx
     }
 
     /// What follows the last handler.
@@ -109,7 +108,7 @@ impl std::fmt::Debug for Next {
 #[derive(Clone, Default)]
 struct Recorded {
     /// Each with the number of calls in progress from which it is hidden.
-    handlers: Vec<(Arc<dyn Handler>, u32)>,
+    handlers: SmallVec<[(Arc<dyn Handler>, u32); 2]>,
     /// The number of handlers before the first of these calls began. Later ones belong to the stacks of handlers.
     outermost: usize,
 }
@@ -157,31 +156,15 @@ pub(crate) fn recorded(ctx: &Exchange, service: &Pipeline) -> Option<(Arc<dyn Ha
     ))
 }
 
-/// Calls a handler.
-pub(crate) fn call(
-    handler: Arc<dyn Handler>,
-    next: Next,
-    mut req: Request,
-) -> BoxFuture<Result<Response, BoxError>> {
-    let ctx = next.ctx.clone();
-    if Exchange::of(&req).is_none() {
-        ctx.attach(&mut req);
-    }
-    Box::pin(async move {
-        let _hiding = Hiding::begin(&ctx);
-        handler.handle(&ctx, req, next).await
-    })
-}
-
 /// Hides the recorded handlers while one runs. It may pass the request to another stack, which would call it again.
 /// Calls through a [`Next`] can overlap, and end in any order.
-struct Hiding<'a> {
+pub(crate) struct Hiding<'a> {
     ctx: &'a Exchange,
     count: usize,
 }
 
 impl<'a> Hiding<'a> {
-    fn begin(ctx: &'a Exchange) -> Option<Self> {
+    pub(crate) fn begin(ctx: &'a Exchange) -> Option<Self> {
         let mut vars = ctx.vars();
         let recorded = vars.get_mut::<Recorded>()?;
         let count = recorded.handlers.len();
@@ -217,14 +200,14 @@ pub(crate) struct End(pub(crate) Pipeline);
 impl Answer for End {
     fn answer(&self, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         match Exchange::of(&req).and_then(|ctx| recorded(ctx, &self.0)) {
-            Some((handler, next)) => call(handler, next, req),
+            Some((handler, next)) => handler.call(next, req),
             None => self.0.answer(req),
         }
     }
 
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         match recorded(&ctx, &self.0) {
-            Some((handler, next)) => call(handler, next, req),
+            Some((handler, next)) => handler.call(next, req),
             None => self.0.answer_in(ctx, req),
         }
     }

@@ -323,18 +323,18 @@ impl<'js> BodyCell<'js> {
         self.asked = true;
         if !self.is_null() && self.is_taken(ctx)? {
             let fail = Fail::type_error("the body has been read already, or is locked to a reader");
-            return Outcome::Fail(fail).settled(ctx, &vm.clock);
+            return Outcome::Fail(fail).settled(ctx, &vm.parser);
         }
         match &mut self.source {
-            Content::None => outcome(how, Bytes::new()).settled(ctx, &vm.clock),
+            Content::None => outcome(how, Bytes::new()).settled(ctx, &vm.parser),
             Content::Bytes(held) if self.stream.is_none() => {
                 self.used = true;
-                outcome(how, held.bytes.clone()).settled(ctx, &vm.clock)
+                outcome(how, held.bytes.clone()).settled(ctx, &vm.parser)
             }
             Content::Native(shared) => {
                 self.used = true;
                 let Some(cursor) = shared.lock().take().or_else(|| self.origin.rewind()) else {
-                    return Outcome::Fail(Fail::type_error(GONE)).settled(ctx, &vm.clock);
+                    return Outcome::Fail(Fail::type_error(GONE)).settled(ctx, &vm.parser);
                 };
                 let call = vm.call(ctx, "reading a body")?;
                 let budget = Budget::of(ctx, &vm);
@@ -365,7 +365,7 @@ impl<'js> BodyCell<'js> {
                     return match outcome.is_large() {
                         // The invocation leaves the worker for it.
                         true => reading(ctx, &vm, &call, None, std::future::ready(outcome)),
-                        false => outcome.settled(ctx, &vm.clock),
+                        false => outcome.settled(ctx, &vm.parser),
                     };
                 }
                 reading(ctx, &vm, &call, self.signal.as_ref(), work)

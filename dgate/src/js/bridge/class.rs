@@ -1,7 +1,7 @@
 //! Creates and recognises instances of the native classes.
 
 use crate::js::engine::glue::Glue;
-use crate::js::engine::raw::is_plain;
+use crate::js::engine::raw::{self, is_plain};
 use crate::js::engine::vm::Vm;
 use rquickjs::class::JsClass;
 use rquickjs::function::{FromParam, ParamRequirement, ParamsAccessor};
@@ -24,6 +24,24 @@ impl<'js> FromParam<'js> for New {
             params.ctx(),
             "this class must be constructed with `new`",
         ))
+    }
+}
+
+/// The parameter `this` of a frequent method. It is cheaper than `self` and than [`rquickjs::function::This`].
+pub struct Own<'js, C: JsClass<'js>>(pub(super) Class<'js, C>);
+
+impl<'js, C: JsClass<'js>> FromParam<'js> for Own<'js, C> {
+    fn param_requirement() -> ParamRequirement {
+        ParamRequirement::any()
+    }
+
+    fn from_param<'a>(params: &mut ParamsAccessor<'a, 'js>) -> Result<Self> {
+        let this = params.this();
+        match raw::object(&this).and_then(Class::from_object) {
+            Some(own) => Ok(Self(own)),
+            // This fails too, and creates the usual error.
+            None => Class::from_value(&this).map(Self),
+        }
     }
 }
 

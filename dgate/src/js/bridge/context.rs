@@ -1,6 +1,6 @@
 //! `ctx`, the context of a hook. Its parts are created on first access.
 
-use super::class::instance;
+use super::class::{Own, instance};
 use super::incoming::Incoming;
 use super::json::{from_json, to_json};
 use super::request::Request;
@@ -131,6 +131,11 @@ impl<'js> Context<'js> {
         }
     }
 
+    /// The response that was passed to the hook, or its replacement.
+    pub(crate) fn response_in_place(&self) -> Option<Class<'js, Response<'js>>> {
+        self.response.clone()
+    }
+
     /// The response that was passed to the hook.
     pub(crate) fn given_response(&self) -> Option<Class<'js, Response<'js>>> {
         self.replaced.as_ref().or(self.response.as_ref()).cloned()
@@ -176,10 +181,14 @@ impl<'js> Context<'js> {
 
     /// `request`
     #[qjs(get, rename = "request", enumerable)]
-    pub fn request(&mut self, ctx: Ctx<'js>) -> Result<Option<Class<'js, Request<'js>>>> {
-        match &self.request {
+    pub fn request(
+        this: Own<'js, Self>,
+        ctx: Ctx<'js>,
+    ) -> Result<Option<Class<'js, Request<'js>>>> {
+        let mut this = this.0.try_borrow_mut()?;
+        match &this.request {
             Some(request) => Ok(Some(request.clone())),
-            None => self.request_in_place(&*vm(&ctx)?),
+            None => this.request_in_place(&*vm(&ctx)?),
         }
     }
 
@@ -196,8 +205,8 @@ impl<'js> Context<'js> {
 
     /// `response`
     #[qjs(get, rename = "response", enumerable)]
-    pub fn response(&self) -> Option<Class<'js, Response<'js>>> {
-        self.response.clone()
+    pub fn response(this: Own<'js, Self>) -> Result<Option<Class<'js, Response<'js>>>> {
+        Ok(this.0.try_borrow()?.response_in_place())
     }
 
     /// `response = …`

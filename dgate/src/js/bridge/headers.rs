@@ -1,6 +1,6 @@
 //! `Headers` (WHATWG Fetch §5.1): names in lower case, values as byte strings.
 
-use super::class::{New, downcast, instance};
+use super::class::{New, Own, downcast, instance};
 use super::coding::{is_marked, set_mark};
 use super::framing::{is_framing, unframe};
 use crate::js::engine::raw::look_at;
@@ -8,7 +8,7 @@ use crate::js::engine::text::coerced;
 use crate::js::engine::vm::vm;
 use http::header::{CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use rquickjs::class::Trace;
-use rquickjs::function::{Func, Opt, This};
+use rquickjs::function::{Func, Opt};
 use rquickjs::{
     Class, Ctx, Exception, Filter, Function, IntoJs, JsLifetime, Object, Result,
     String as JsString, Value,
@@ -52,25 +52,25 @@ impl Headers {
 
     /// Adds a value.
     pub fn append<'js>(
-        this: This<Class<'js, Self>>,
+        this: Own<'js, Self>,
         ctx: Ctx<'js>,
         name: Value<'js>,
         value: Value<'js>,
     ) -> Result<()> {
         let (name, value) = (header_name(&ctx, &name)?, header_value(&ctx, &value)?);
-        let mut this = this.try_borrow_mut()?;
+        let mut this = this.0.try_borrow_mut()?;
         append(&ctx, this.changing(&name), name, value)
     }
 
     /// Replaces all values of a name.
     pub fn set<'js>(
-        this: This<Class<'js, Self>>,
+        this: Own<'js, Self>,
         ctx: Ctx<'js>,
         name: Value<'js>,
         value: Value<'js>,
     ) -> Result<()> {
         let (name, value) = (header_name(&ctx, &name)?, header_value(&ctx, &value)?);
-        let mut this = this.try_borrow_mut()?;
+        let mut this = this.0.try_borrow_mut()?;
         match this.changing(&name).try_insert(name, value) {
             Ok(_) => Ok(()),
             Err(_) => Err(Exception::throw_range(&ctx, "too many headers")),
@@ -78,30 +78,22 @@ impl Headers {
     }
 
     /// Removes all values of a name.
-    pub fn delete<'js>(
-        this: This<Class<'js, Self>>,
-        ctx: Ctx<'js>,
-        name: Value<'js>,
-    ) -> Result<()> {
+    pub fn delete<'js>(this: Own<'js, Self>, ctx: Ctx<'js>, name: Value<'js>) -> Result<()> {
         let name = header_name(&ctx, &name)?;
-        this.try_borrow_mut()?.changing(&name).remove(name);
+        this.0.try_borrow_mut()?.changing(&name).remove(name);
         Ok(())
     }
 
     /// The values of a name joined by `, `, or null.
-    pub fn get<'js>(
-        this: This<Class<'js, Self>>,
-        ctx: Ctx<'js>,
-        name: Value<'js>,
-    ) -> Result<Value<'js>> {
+    pub fn get<'js>(this: Own<'js, Self>, ctx: Ctx<'js>, name: Value<'js>) -> Result<Value<'js>> {
         let name = header_name(&ctx, &name)?;
-        joined(&ctx, &this.try_borrow()?.map, &name)
+        joined(&ctx, &this.0.try_borrow()?.map, &name)
     }
 
     /// Whether the name has a value.
-    pub fn has<'js>(this: This<Class<'js, Self>>, ctx: Ctx<'js>, name: Value<'js>) -> Result<bool> {
+    pub fn has<'js>(this: Own<'js, Self>, ctx: Ctx<'js>, name: Value<'js>) -> Result<bool> {
         let name = header_name(&ctx, &name)?;
-        Ok(this.try_borrow()?.map.contains_key(name))
+        Ok(this.0.try_borrow()?.map.contains_key(name))
     }
 
     /// The values of `Set-Cookie` as a list.

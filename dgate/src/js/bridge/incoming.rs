@@ -6,14 +6,20 @@ use http::header::{HOST, HeaderMap};
 use http::{Method, Uri};
 use std::sync::Arc;
 
+/// The head of the request.
+#[derive(Clone)]
+pub(crate) struct RequestHead {
+    pub(crate) method: Method,
+    pub(crate) uri: Uri,
+    pub(crate) headers: HeaderMap,
+    pub(crate) https: bool,
+}
+
 /// The parts of the request. Most hooks access one of them or none.
 #[derive(Clone)]
 pub(crate) struct Incoming {
-    pub(crate) method: Method,
-    pub(crate) uri: Uri,
-    /// Copied by the first hook that accesses them, because several hooks may.
-    pub(crate) headers: Arc<HeaderMap>,
-    pub(crate) https: bool,
+    /// Copied by the first hook that accesses it, because several hooks may.
+    pub(crate) head: Arc<RequestHead>,
     /// `None` if the body is empty or was already sent.
     pub(crate) body: Option<Cursor>,
     /// Whether the request has a body that this hook cannot get.
@@ -21,15 +27,23 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
+    pub(crate) fn new(head: RequestHead, body: Option<Cursor>) -> Self {
+        Self {
+            head: Arc::new(head),
+            body,
+            body_gone: false,
+        }
+    }
+
     /// Takes the request if JavaScript has not accessed it. The rest keeps its shape.
     pub(crate) fn take(&mut self) -> (HeaderMap, Option<Body>) {
-        let headers = Arc::unwrap_or_clone(std::mem::take(&mut self.headers));
+        let headers = std::mem::take(&mut Arc::make_mut(&mut self.head).headers);
         (headers, self.body.take().map(Cursor::into_body))
     }
 
     /// The same URL as `request.url`.
     pub(crate) fn href(&self) -> String {
-        absolute(self.https, &self.uri, &self.headers)
+        absolute(self.head.https, &self.head.uri, &self.head.headers)
     }
 }
 

@@ -6,7 +6,8 @@
 
 use crate::js::engine::call::Call;
 use crate::js::engine::failure::Limit;
-use crate::js::engine::json::{KEYS, Steps, late, parse};
+use crate::js::engine::json::{Steps, late, parse};
+use crate::js::engine::keys::Keys;
 use crate::js::engine::raw;
 use crate::js::engine::text::{coerced, text};
 use crate::js::engine::vm::vm;
@@ -22,6 +23,16 @@ const DEPTH: usize = 64;
 /// Maximum size of a text in bytes while a module is loaded. Afterwards, the limit is `limits.memory`.
 const LOADING: usize = 1024 * 1024;
 
+/// Whether a byte is ASCII and needs no escape.
+static PLAIN: [bool; 256] = {
+    let (mut plain, mut byte) = ([false; 256], b' ');
+    while byte <= b'~' {
+        plain[byte as usize] = !matches!(byte, b'"' | b'\\');
+        byte += 1;
+    }
+    plain
+};
+
 /// `JSON.stringify(value)` in UTF-8. `None` for values without a JSON form.
 pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<Vec<u8>>> {
     let vm = vm(ctx)?;
@@ -31,11 +42,10 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<V
     let mut writer = Writer {
         ctx,
         plain: &glue.plain,
-        out: Vec::with_capacity(128),
+        out: Vec::with_capacity(256),
         limit: call.map_or(LOADING, |call| call.module.limits.memory),
         call: call.map(|call| &**call),
-        list: false,
-        keys: Vec::new(),
+        keys: &vm.written,
         steps: Steps::of(&vm.clock),
     };
     let has_form = writer.value(value, &Member::Root, 0)?;
@@ -44,7 +54,7 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: Value<'js>) -> Result<Option<V
 
 /// `JSON.parse(text)` for bytes.
 pub(super) fn from_json<'js>(ctx: &Ctx<'js>, bytes: &[u8]) -> Result<Value<'js>> {
-    parse(ctx, &vm(ctx)?.clock, bytes)
+    parse(ctx, &vm(ctx)?.parser, bytes)
 }
 
 /// The position of a value, for its `toJSON`.
@@ -63,10 +73,7 @@ struct Writer<'a, 'js> {
     out: Vec<u8>,
     /// Maximum size of the text in bytes. The text is outside the engine's memory, but has the same limit.
     limit: usize,
-    /// Whether a list has started. Its members often repeat the same keys.
-    list: bool,
-    /// Encoded keys with their colon.
-    keys: Vec<(Atom<'js>, Box<[u8]>)>,
+    keys: &'a Keys<'js>,
     steps: Steps<'a>,
 }
 
@@ -79,23 +86,22 @@ impl<'js> Writer<'_, 'js> {
         if !self.steps.go_on() {
             return Err(late(self.ctx));
         }
-        if !value.is_object() {
+        let Some(object) = raw::object(&value) else {
             return self.primitive(value);
-        }
+        };
         if depth >= DEPTH || value.is_proxy() {
             return self.engine(value);
         }
-        let object = Object::from_value(value)?;
         let to_json: Value = object.get(PredefinedAtom::ToJSON)?;
         if to_json.is_function() {
             let function = Function::from_value(to_json)?;
-            let value: Value = function.call((This(object), self.name(key)?))?;
+            let value: Value = function.call((This(object.clone()), self.name(key)?))?;
             return match value.is_object() && !value.is_proxy() {
                 true => self.members(&Object::from_value(value)?, depth),
                 false => self.primitive(value),
             };
         }
-        self.members(&object, depth)
+        self.members(object, depth)
     }
 
     /// Writes any value except an object of a supported kind.
@@ -135,7 +141,6 @@ impl<'js> Writer<'_, 'js> {
 
     fn array(&mut self, array: &Array<'js>, depth: usize) -> Result<()> {
         self.out.push(b'[');
-        self.list = true;
         for at in 0..array.len() {
             if at > 0 {
                 self.out.push(b',');
@@ -167,26 +172,20 @@ impl<'js> Writer<'_, 'js> {
     }
 
     fn key(&mut self, key: &Atom<'js>) -> Result<()> {
-        if let Some((_, known)) = self.keys.iter().find(|(known, _)| known == key) {
-            self.out.extend_from_slice(known);
+        if self.keys.write(key, &mut self.out) {
             return Ok(());
         }
         let begin = self.out.len();
         self.string(&key.to_js_string()?)?;
         self.out.push(b':');
-        if self.list && self.keys.len() < KEYS {
-            self.keys.push((key.clone(), self.out[begin..].into()));
-        }
+        self.keys.remember(key, &self.out[begin..]);
         Ok(())
     }
 
     fn string(&mut self, string: &JsString<'js>) -> Result<bool> {
         let out = &mut self.out;
         let written = raw::look_at(string, |text| {
-            if text
-                .iter()
-                .all(|b| matches!(b, b' '..=b'~') && !matches!(b, b'"' | b'\\'))
-            {
+            if text.iter().all(|byte| PLAIN[usize::from(*byte)]) {
                 out.push(b'"');
                 out.extend_from_slice(text);
                 out.push(b'"');

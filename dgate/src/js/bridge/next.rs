@@ -201,7 +201,7 @@ pub(super) fn pass_through<'js>(
     let onward = onward(ctx, call, "ctx.passThroughOnException")?;
     if sent.method.is_idempotent() || onward.used.as_ref().is_none_or(|used| used.calls == 0) {
         let mut head = made(&onward, sent, given.handled.is_some()).into_parts().0;
-        // The extensions contain the exchange, which would then never be dropped.
+        // The extensions may contain the exchange, which would then never be dropped.
         head.extensions.remove::<dgate_core::Exchange>();
         let exchange = call.exchange();
         exchange

@@ -2,11 +2,11 @@
 
 use super::body::{BodyCell, OutBody};
 use super::budget::Budget;
-use super::class::{Init, New, downcast};
+use super::class::{Init, New, Own, downcast};
 use super::coding::Coding;
 use super::framing::{self, unframe};
 use super::headers::{Headers, HeadersCell, map_of};
-use super::incoming::{Incoming, absolute};
+use super::incoming::{Incoming, RequestHead, absolute};
 use super::whole::How;
 use super::{cf, message, signal};
 use crate::js::engine::text::coerced;
@@ -167,10 +167,14 @@ impl<'js> Request<'js> {
 
     /// The client's request for a hook.
     pub(super) fn of_client(incoming: Incoming, client: WeakExchange) -> Self {
-        let (https, uri) = (incoming.https, incoming.uri);
-        let mut headers = Arc::unwrap_or_clone(incoming.headers);
+        let RequestHead {
+            method,
+            uri,
+            mut headers,
+            https,
+        } = Arc::unwrap_or_clone(incoming.head);
         let body = BodyCell::arrived(incoming.body, Coding::mark(&mut headers));
-        let mut request = Self::at(incoming.method, Address::Origin { https, uri }, headers);
+        let mut request = Self::at(method, Address::Origin { https, uri }, headers);
         // Redirects and their cookies are meant for the client.
         (request.redirect, request.client) = (Redirect::Manual, Some(client));
         (request.body, request.body_gone) = (body, incoming.body_gone);
@@ -443,8 +447,8 @@ impl<'js> Request<'js> {
 
     /// `headers`
     #[qjs(get, rename = "headers", enumerable, configurable)]
-    pub fn headers(&mut self, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
-        self.headers.object(&ctx)
+    pub fn headers(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
+        this.0.try_borrow_mut()?.headers.object(&ctx)
     }
 
     /// `body`

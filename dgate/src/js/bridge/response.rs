@@ -1,7 +1,7 @@
 //! `Response` (WHATWG Fetch §5.5).
 
 use super::body::BodyCell;
-use super::class::{Init, New, downcast, instance};
+use super::class::{Init, New, Own, downcast, instance};
 use super::coding::Coding;
 use super::headers::{Headers, HeadersCell, map_of};
 use super::json::to_json;
@@ -9,6 +9,7 @@ use super::message::{self, Asked, Received, is_bodiless};
 use super::request::not_absolute;
 use super::tape::{Cursor, GONE};
 use super::whole::How;
+use crate::js::engine::raw;
 use crate::js::engine::text::{coerced, text};
 use crate::js::engine::vm::{Vm, vm};
 use bytes::Bytes;
@@ -359,8 +360,8 @@ impl<'js> Response<'js> {
 
     /// `headers`
     #[qjs(get, rename = "headers", enumerable, configurable)]
-    pub fn headers(&mut self, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
-        self.headers.object(&ctx)
+    pub fn headers(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Class<'js, Headers>> {
+        this.0.try_borrow_mut()?.headers.object(&ctx)
     }
 
     /// `body`
@@ -448,5 +449,5 @@ pub(crate) fn of_value<'js>(
 
 /// The value as a response, if it is one.
 pub(crate) fn class_of<'js>(value: &Value<'js>) -> Option<Class<'js, Response<'js>>> {
-    value.as_object().and_then(downcast)
+    raw::object(value).and_then(downcast)
 }

@@ -113,7 +113,9 @@ impl Tape {
     }
 
     fn wake(&mut self) {
-        self.waiting.drain(..).for_each(Waker::wake);
+        if !self.waiting.is_empty() {
+            self.waiting.drain(..).for_each(Waker::wake);
+        }
     }
 
     /// Checks the budget before the next frame. A body that is being `sent` has priority over slower readers.
@@ -192,6 +194,8 @@ impl Tape {
 /// One reader of a native body. A clone continues at the same position.
 pub(crate) struct Cursor {
     tape: Arc<Mutex<Tape>>,
+    /// A copy of the tape's side, so that reading it needs no lock.
+    side: Side,
     /// The number of the next frame.
     at: usize,
     /// Bytes before that frame.
@@ -202,24 +206,28 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     fn on(source: Input, side: Side) -> Self {
-        Self::start(Arc::new(Mutex::new(Tape {
-            source,
+        Self::start(
+            Arc::new(Mutex::new(Tape {
+                source,
+                side,
+                coding: None,
+                stored: VecDeque::new(),
+                first: 0,
+                at_end: 1,
+                length: 0,
+                keep: !matches!(side, Side::Fetched | Side::Made),
+                share: None,
+                waiting: Vec::new(),
+            })),
             side,
-            coding: None,
-            stored: VecDeque::new(),
-            first: 0,
-            at_end: 1,
-            length: 0,
-            keep: !matches!(side, Side::Fetched | Side::Made),
-            share: None,
-            waiting: Vec::new(),
-        })))
+        )
     }
 
     /// A cursor that the tape already counts.
-    fn start(tape: Arc<Mutex<Tape>>) -> Self {
+    fn start(tape: Arc<Mutex<Tape>>, side: Side) -> Self {
         Self {
             tape,
+            side,
             at: 0,
             offset: 0,
             sent: false,
@@ -239,7 +247,7 @@ impl Cursor {
     }
 
     pub(super) fn side(&self) -> Side {
-        self.tape.lock().side
+        self.side
     }
 
     pub(super) fn coding(&self) -> Option<Coding> {
@@ -398,8 +406,9 @@ impl Origin {
             return None;
         }
         tape.enter(0);
+        let side = tape.side;
         drop(tape);
-        Some(Cursor::start(shared))
+        Some(Cursor::start(shared, side))
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Call {
     pub(crate) onward: Mutex<Option<Onward>>,
     /// Nanoseconds spent in the engine so far.
     pub(crate) spent: AtomicU64,
+    /// Nanoseconds that the last entry took, including time without a core.
+    pub(crate) took: AtomicU64,
     /// Whether a chunk of a stream has passed since the last entry began.
     streamed: AtomicBool,
     /// Nanoseconds from the start of the invocation until its time limits last started again.
@@ -65,12 +67,22 @@ pub(crate) enum Held {
 
 impl Call {
     pub(crate) fn new(module: Arc<Meta>, exchange: Held) -> Arc<Self> {
+        Self::with_onward(module, exchange, None)
+    }
+
+    /// A call that can pass its request on.
+    pub(crate) fn with_onward(
+        module: Arc<Meta>,
+        exchange: Held,
+        onward: Option<Onward>,
+    ) -> Arc<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Arc::new(Self {
             id: NEXT.fetch_add(1, Relaxed),
             module,
             exchange,
-            onward: Mutex::new(None),
+            onward: Mutex::new(onward),
+            took: AtomicU64::new(0),
             spent: AtomicU64::new(0),
             streamed: AtomicBool::new(false),
             renewed: AtomicU64::new(0),

@@ -3,27 +3,43 @@
 //! The results equal those of the engine. It parses invalid texts again, so that the error messages are its own.
 
 use super::clock::Clock;
+use super::keys::Keys;
 use super::text::decoded;
 use rquickjs::object::Property;
-use rquickjs::{Array, Atom, Ctx, Error, Exception, Object, Result, String as JsString, Value};
+use rquickjs::{
+    Array, Atom, Ctx, Error, Exception, JsLifetime, Object, Result, String as JsString, Value,
+};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fmt;
-
-/// Maximum number of different keys that are cached per text.
-pub(crate) const KEYS: usize = 16;
+use std::sync::Arc;
 
 /// Number of values between two checks of the time limit.
 const STEPS: u32 = 1024;
 
+/// The state that an engine keeps for [`parse`].
+#[derive(JsLifetime)]
+pub(crate) struct Parser<'js> {
+    clock: Arc<Clock>,
+    keys: Keys<'js>,
+}
+
+impl Parser<'_> {
+    pub(super) fn new(clock: Arc<Clock>) -> Self {
+        Self {
+            clock,
+            keys: Keys::default(),
+        }
+    }
+}
+
 /// `JSON.parse(text)` for bytes, which are decoded with [`decoded`].
-pub(crate) fn parse<'js>(ctx: &Ctx<'js>, clock: &Clock, bytes: &[u8]) -> Result<Value<'js>> {
+pub(crate) fn parse<'js>(ctx: &Ctx<'js>, parser: &Parser<'js>, bytes: &[u8]) -> Result<Value<'js>> {
     let json = decoded(bytes);
     let reader = Reader {
         ctx,
-        list: Cell::new(false),
-        keys: RefCell::default(),
-        steps: Steps::of(clock),
+        keys: &parser.keys,
+        steps: Steps::of(&parser.clock),
     };
     let mut source = serde_json::Deserializer::from_str(&json);
     match reader.deserialize(&mut source) {
@@ -81,9 +97,7 @@ pub(crate) fn late(ctx: &Ctx<'_>) -> Error {
 /// Creates values from the events of serde. If that fails, the engine parses the text again.
 struct Reader<'a, 'js> {
     ctx: &'a Ctx<'js>,
-    /// Whether a list has started. Its members often repeat the same keys.
-    list: Cell<bool>,
-    keys: RefCell<Vec<(Box<str>, Atom<'js>)>>,
+    keys: &'a Keys<'js>,
     steps: Steps<'a>,
 }
 
@@ -137,7 +151,6 @@ impl<'de, 'js> Visitor<'de> for &Reader<'_, 'js> {
         self,
         mut list: A,
     ) -> std::result::Result<Value<'js>, A::Error> {
-        self.list.set(true);
         let array = Array::new(self.ctx.clone()).map_err(A::Error::custom)?;
         let mut at = 0;
         while let Some(value) = list.next_element_seed(self)? {
@@ -181,14 +194,15 @@ impl<'js> Visitor<'_> for Name<'_, '_, 'js> {
     }
 
     fn visit_str<E: serde::de::Error>(self, key: &str) -> std::result::Result<Atom<'js>, E> {
-        let mut keys = self.0.keys.borrow_mut();
-        if let Some((_, atom)) = keys.iter().find(|(known, _)| **known == *key) {
-            return Ok(atom.clone());
-        }
-        let atom = Atom::from_str(self.0.ctx.clone(), key).map_err(E::custom)?;
-        if self.0.list.get() && keys.len() < KEYS {
-            keys.push((key.into(), atom.clone()));
-        }
-        Ok(atom)
+        let ctx = self.0.ctx;
+        let create = || match key.is_ascii() {
+            true => Atom::from_str(ctx.clone(), key),
+            // `from_str` compares the bytes with known keys in Latin-1, and would find `Ã¤` for `ä`.
+            false => Atom::from_value(
+                ctx.clone(),
+                JsString::from_str(ctx.clone(), key)?.as_value(),
+            ),
+        };
+        self.0.keys.atom(key.as_bytes(), create).map_err(E::custom)
     }
 }

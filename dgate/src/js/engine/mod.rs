@@ -4,7 +4,7 @@
 //! - Per module: `code`, `env`, `imports`, `meta`, and `trace` for source positions.
 //! - Per engine: `vm` and `glue`; `clock`, `watchdog` and `turns` for time; `raw` for all `unsafe` code.
 //! - Per run of a hook: `call`, `onward`, `operation`, `channel` and `failure`.
-//! - Values: `text` and `json`.
+//! - Values: `text`, and `json` with its `keys`.
 
 pub(super) mod cache;
 pub(super) mod call;
@@ -16,6 +16,7 @@ pub(super) mod failure;
 pub(super) mod glue;
 pub(super) mod imports;
 pub(super) mod json;
+pub(super) mod keys;
 pub(super) mod meta;
 pub(super) mod metrics;
 pub(super) mod onward;

@@ -2,9 +2,9 @@
 //! promise. The invocation polls the future, and enters the engine again to settle the promise with the result. It owns
 //! the operation; `invocation` describes what happens to operations of an ended invocation.
 
-use super::clock::Clock;
+use super::json::{self, Parser};
+use super::raw;
 use super::store::StoreError;
-use super::{json, raw};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rquickjs::function::Constructor;
@@ -60,7 +60,7 @@ impl Outcome {
     }
 
     /// Converts the result into a JavaScript value. Throws if the operation has failed.
-    pub(crate) fn value<'js>(self, ctx: &Ctx<'js>, clock: &Clock) -> Result<Value<'js>> {
+    pub(crate) fn value<'js>(self, ctx: &Ctx<'js>, parser: &Parser<'js>) -> Result<Value<'js>> {
         match self {
             Self::Fail(fail) => Err(ctx.throw(fail.value(ctx)?)),
             Self::Undefined | Self::Turn => Ok(Value::new_undefined(ctx.clone())),
@@ -69,15 +69,15 @@ impl Outcome {
             Self::Bytes(bytes) => raw::bytes_array(ctx, &bytes).map(|a| a.into_value()),
             Self::Buffer(bytes) => raw::buffer(ctx, &bytes).map(|a| a.into_value()),
             Self::Text(text) => text.into_js(ctx),
-            Self::Json(bytes) => json::parse(ctx, clock, &bytes),
+            Self::Json(bytes) => json::parse(ctx, parser, &bytes),
             Self::Object(object) => object.into_object(ctx),
         }
     }
 
     /// A promise that is already settled with this result.
-    pub(crate) fn settled<'js>(self, ctx: &Ctx<'js>, clock: &Clock) -> Result<Promise<'js>> {
+    pub(crate) fn settled<'js>(self, ctx: &Ctx<'js>, parser: &Parser<'js>) -> Result<Promise<'js>> {
         let (promise, resolve, reject) = Promise::new(ctx)?;
-        settle(ctx, self.value(ctx, clock), &resolve, &reject)?;
+        settle(ctx, self.value(ctx, parser), &resolve, &reject)?;
         Ok(promise)
     }
 }

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -36,8 +36,9 @@ pub(crate) fn on_worker() -> bool {
 /// The queue of a slot.
 #[derive(Default)]
 pub(crate) struct Turns {
-    /// Number of entries that have the turn or wait for it. While it is 0, the worker enters the slot directly.
-    queued: AtomicU32,
+    /// Whether the entry with the turn has left its worker. Entries that only wait do not count: under steady load, each
+    /// new entry would queue behind them, and the queue would never end.
+    away: AtomicBool,
     /// Number of further entries that are expected to be long.
     long: AtomicU32,
     order: Arc<Mutex<()>>,
@@ -46,13 +47,13 @@ pub(crate) struct Turns {
 /// The right to enter a slot.
 pub(crate) struct Turn {
     turns: Arc<Turns>,
-    held: Option<OwnedMutexGuard<()>>,
+    _held: OwnedMutexGuard<()>,
 }
 
 impl Turns {
     /// Whether another thread may be in the slot, so that entering it would block.
     pub(crate) fn is_taken(&self) -> bool {
-        self.queued.load(Relaxed) > 0
+        self.away.load(Relaxed)
     }
 
     /// Whether the next entry leaves this thread.
@@ -82,20 +83,44 @@ impl Turns {
 
     /// Waits until all earlier entries have ended.
     pub(crate) async fn take(self: &Arc<Self>) -> Turn {
-        self.queued.fetch_add(1, Relaxed);
-        // Created first, so that a cancelled wait leaves the queue.
-        let mut turn = Turn {
+        Turn {
+            _held: self.order.clone().lock_owned().await,
             turns: self.clone(),
-            held: None,
-        };
-        turn.held = Some(self.order.clone().lock_owned().await);
-        turn
+        }
+    }
+}
+
+impl Turn {
+    /// Records that the entry moves to another thread. The worker keeps out of the slot until the turn ends.
+    pub(crate) fn leave_worker(&self) {
+        self.turns.away.store(true, Relaxed);
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.turns.queued.fetch_sub(1, Relaxed);
-        drop(self.held.take());
+        self.turns.away.store(false, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::pin::pin;
+
+    #[tokio::test]
+    async fn entries_queue_only_while_one_has_left_the_worker() {
+        let turns = Arc::new(Turns::default());
+        let turn = turns.take().await;
+        assert!(!turns.is_needed());
+        turn.leave_worker();
+        assert!(turns.is_needed());
+        let mut waiting = pin!(turns.take());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(turn);
+        // New entries do not queue behind the waiting one, which still gets its turn.
+        assert!(!turns.is_needed());
+        assert!(waiting.now_or_never().is_some());
     }
 }

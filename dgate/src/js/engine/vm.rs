@@ -6,6 +6,8 @@ use super::call::Call;
 use super::clock::Clock;
 use super::code::{Hook, TopLevel};
 use super::glue::Glue;
+use super::json::Parser;
+use super::keys::Keys;
 use super::operation::{Outcome, Started, dom, settle, throw_dom};
 use super::outside::Outside;
 use super::raw::{Charge, Memory};
@@ -97,6 +99,9 @@ pub(crate) type HookFunctions<'js> = Vec<Option<Function<'js>>>;
 pub(crate) struct Vm<'js> {
     /// For native loops, which the interrupt handler cannot stop.
     pub(crate) clock: Arc<Clock>,
+    pub(crate) parser: Parser<'js>,
+    /// The object keys that were recently written as JSON, each with its quotes and colon.
+    pub(crate) written: Keys<'js>,
     memory: Arc<Memory>,
     /// For `error.stack`.
     pub(crate) maps: Arc<Maps>,
@@ -145,6 +150,8 @@ impl<'js> Vm<'js> {
         isolated: Option<Arc<dyn Outside>>,
     ) -> Self {
         Self {
+            parser: Parser::new(clock.clone()),
+            written: Keys::default(),
             clock,
             memory,
             maps,
@@ -340,7 +347,7 @@ impl<'js> Vm<'js> {
         let Some(pending) = self.pending.borrow_mut().remove(&id) else {
             return Ok(());
         };
-        let value = outcome.value(ctx, &self.clock);
+        let value = outcome.value(ctx, &self.parser);
         settle(ctx, value, &pending.resolve, &pending.reject)
     }
 
@@ -442,5 +449,9 @@ impl<'js> Vm<'js> {
 
 /// The userdata of a slot.
 pub(crate) fn vm<'a, 'js>(ctx: &'a Ctx<'js>) -> Result<UserDataGuard<'a, Vm<'js>>> {
-    ctx.userdata::<Vm>().ok_or(rquickjs::Error::Unknown)
+    // `ok_or` would create and drop the error in each call.
+    let Some(vm) = ctx.userdata::<Vm>() else {
+        return Err(rquickjs::Error::Unknown);
+    };
+    Ok(vm)
 }

@@ -1,22 +1,69 @@
 //! What a hook gets: the request, the response and the error.
 
-use crate::js::bridge::incoming::Incoming;
+use crate::js::bridge::class::instance;
+use crate::js::bridge::context::Context;
+use crate::js::bridge::env;
+use crate::js::bridge::incoming::{Incoming, RequestHead};
 use crate::js::bridge::message::Asked;
+use crate::js::bridge::response::Response;
 use crate::js::bridge::tape::Cursor;
-use crate::js::engine::onward::Onward;
+use crate::js::engine::code::Hook;
+use crate::js::engine::vm::Vm;
 use dgate_core::{Error, Exchange};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri};
-use rquickjs::{Ctx, Object};
-use std::sync::Arc;
+use rquickjs::{Ctx, Exception, Object, Value};
+
+/// A hook and what it gets.
+pub(super) struct Arguments {
+    pub(super) hook: Hook,
+    pub(super) request: Option<Incoming>,
+    pub(super) given: Given,
+}
 
 /// What a hook gets besides the request.
 pub(super) enum Given {
     Nothing,
-    /// The rest of the route.
-    Onward(Option<Onward>),
     Response(StatusCode, HeaderMap, Option<Cursor>),
     Error(GatewayError),
+}
+
+impl Arguments {
+    /// Creates the context and calls the hook, in the current invocation. It takes the arguments out, so that closures
+    /// need only a reference to them.
+    pub(super) fn call<'js>(
+        &mut self,
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+    ) -> rquickjs::Result<Value<'js>> {
+        let Some(call) = vm.current.borrow().clone() else {
+            return Err(rquickjs::Error::Unknown);
+        };
+        let (response, error) = match std::mem::replace(&mut self.given, Given::Nothing) {
+            Given::Nothing => (None, None),
+            Given::Response(status, headers, body) => {
+                let response = Response::given(status, headers, body);
+                (Some(instance(vm, |known| &known.response, response)?), None)
+            }
+            Given::Error(error) => (None, Some(error)),
+        };
+        let (id, index) = (call.id, call.module.index);
+        let context = Context::new(call, self.request.take(), response);
+        let context = instance(vm, |known| &known.context, context)?;
+        let missing = || Exception::throw_type(ctx, "the hook does not exist");
+        let function = vm.hook(index, self.hook).ok_or_else(missing)?;
+        let object = context.as_inner().clone();
+        vm.contexts.borrow_mut().insert(id, object);
+        match error {
+            Some(error) => function.call((context, error.into_value(ctx)?)),
+            None if self.hook == Hook::Fetch => {
+                let request = context.try_borrow_mut()?.handled(vm)?;
+                let values = context.try_borrow()?.call().module.env.clone();
+                function.call((request, env::object(ctx, vm, &values)?, context))
+            }
+            None => function.call((context,)),
+        }
+    }
 }
 
 /// The request with these headers and this body.
@@ -26,14 +73,13 @@ pub(super) fn incoming(
     headers: HeaderMap,
     body: Option<Cursor>,
 ) -> Incoming {
-    Incoming {
+    let head = RequestHead {
         method: parts.method.clone(),
         uri: parts.uri.clone(),
-        headers: Arc::new(headers),
+        headers,
         https: https(ctx, &parts.uri),
-        body,
-        body_gone: false,
-    }
+    };
+    Incoming::new(head, body)
 }
 
 /// The request head after the last request modifier of a module, for hooks that run after the request was sent. It
@@ -51,7 +97,9 @@ impl Head {
     /// The stored request of an exchange, and what it has asked for.
     pub(super) fn seen(ctx: &Exchange) -> (Option<Incoming>, Asked) {
         let seen = ctx.vars().get::<Self>().map(|head| head.0.clone());
-        let asked = seen.as_ref().map(|s| Asked::of(&s.method, &s.headers));
+        let asked = seen
+            .as_ref()
+            .map(|s| Asked::of(&s.head.method, &s.head.headers));
         (seen, asked.unwrap_or_default())
     }
 }

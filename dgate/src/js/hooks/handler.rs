@@ -1,9 +1,9 @@
 //! The request handler of a module: `requestHandler`, or `fetch` in the shape of Workers.
 
 use super::JsModule;
-use super::arguments::{Given, https};
+use super::arguments::{Arguments, Given, https};
 use crate::js::bridge::cf::CONNECTING_IP;
-use crate::js::bridge::incoming::Incoming;
+use crate::js::bridge::incoming::{Incoming, RequestHead};
 use crate::js::bridge::message::Asked;
 use crate::js::bridge::next::PassThrough;
 use crate::js::bridge::tape::{Side, Spare};
@@ -13,7 +13,6 @@ use dgate_core::hook::Flow;
 use dgate_core::{Error, ErrorKind, Exchange, Next, Request, Response};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
-use std::sync::Arc;
 
 impl JsModule {
     /// Starts the handler at once, so that the future needs no room for the request. Without `next`, the handler cannot pass
@@ -40,21 +39,20 @@ impl JsModule {
             extensions: parts.extensions,
             used,
         });
-        let incoming = Incoming {
+        let head = RequestHead {
             https: https(ctx, &parts.uri),
             method: parts.method,
             uri: parts.uri,
-            headers: Arc::new(parts.headers),
-            body,
-            body_gone: false,
+            headers: parts.headers,
         };
-        let answer = self.invoke(
-            ctx,
+        let arguments = Arguments {
             hook,
-            Some(incoming),
-            Given::Onward(onward),
-            move |finished, value| finished.handled(hook, value, &asked),
-        );
+            request: Some(Incoming::new(head, body)),
+            given: Given::Nothing,
+        };
+        let answer = self.invoke(ctx, arguments, onward, move |finished, value| {
+            finished.handled(hook, value, &asked)
+        });
         Box::pin(async move {
             match answer.await {
                 Ok(response) => Ok(*response),

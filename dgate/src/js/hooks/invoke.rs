@@ -1,16 +1,13 @@
 //! Calls a hook: chooses its slot by the isolation of the module, creates its context, and starts the invocation.
 
 use super::JsModule;
-use super::arguments::Given;
+use super::arguments::Arguments;
 use super::results::Finished;
-use crate::js::bridge::class::instance;
 use crate::js::bridge::context::Context;
-use crate::js::bridge::env;
-use crate::js::bridge::incoming::Incoming;
-use crate::js::bridge::response::Response;
 use crate::js::engine::call::{Call, Held};
 use crate::js::engine::code::Hook;
 use crate::js::engine::failure::Failure;
+use crate::js::engine::onward::Onward;
 use crate::js::engine::vm::Vm;
 use crate::js::invocation::group::SlotChoice;
 use crate::js::invocation::slot::Slot;
@@ -18,11 +15,13 @@ use crate::js::invocation::{Convert, Invocation, Start, exported};
 use crate::resource::Isolation;
 use dgate_core::exchange::Client;
 use dgate_core::{BoxFuture, Error, Exchange};
-use futures_util::future::Either;
-use rquickjs::{Ctx, Exception, Value};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture as Borrowing, Either};
+use rquickjs::{Ctx, Exception, Object, Value};
 use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The slots of `isolation: request` for all hooks of a request, by group.
@@ -32,12 +31,24 @@ struct RequestSlots(Vec<(usize, Arc<Slot>)>);
 /// A called hook: it has ended, or it waits.
 type Step<T> = Either<Ready<T>, BoxFuture<T>>;
 
+/// Continues after a hook. If it has ended, the future holds only the result.
+pub(super) fn then<'a, T: 'a, U: Send + 'a>(
+    step: Step<T>,
+    rest: impl FnOnce(T) -> U + Send + 'a,
+) -> Borrowing<'a, U> {
+    match step {
+        Either::Left(ended) => Box::pin(ready(rest(ended.into_inner()))),
+        Either::Right(waiting) => Box::pin(waiting.map(rest)),
+    }
+}
+
 impl JsModule {
     /// The slot for the hooks of this request.
-    fn slot(&self, ctx: &Exchange) -> Result<SlotChoice, Failure> {
+    fn slot(&self, ctx: &Exchange, hook: Hook) -> Result<SlotChoice, Failure> {
         let group = self.0.group.of(ctx);
         if self.0.isolation != Isolation::Request {
-            return Ok(group.slot_for(ctx));
+            let is_registered = hook == Hook::ResponseModifier && self.has(Hook::RequestModifier);
+            return Ok(group.slot_for((!is_registered).then_some(ctx)));
         }
         let key = Arc::as_ptr(group) as usize;
         let own: RequestSlots = ctx.vars().get().cloned().unwrap_or_default();
@@ -51,65 +62,29 @@ impl JsModule {
         Ok(SlotChoice::Here(slot))
     }
 
-    /// Runs a hook. `convert` reads its result. The state of a waiting hook is boxed, so that the future
-    /// of a hook that does not wait stays small.
+    /// Runs a hook. `onward` is the rest of the route, and `convert` reads the result.
+    /// The state of a waiting hook is boxed, so that the future of a hook that does not wait stays small.
     pub(super) fn invoke<T: Send + 'static>(
         &self,
         ctx: &Exchange,
-        hook: Hook,
-        request: Option<Incoming>,
-        given: Given,
+        mut arguments: Arguments,
+        onward: Option<Onward>,
         convert: impl for<'js> FnOnce(&Finished<'_, 'js>, Value<'js>) -> rquickjs::Result<T>
         + Send
         + 'static,
     ) -> Step<Result<T, Error>> {
-        let begun = Instant::now();
-        let meta = &self.0.meta;
-        let exchange = match self.0.isolation {
-            Isolation::Request => Held::Keeper(ctx.downgrade()),
-            _ => Held::Kept(ctx.clone()),
+        let (hook, isolation) = (arguments.hook, self.0.isolation);
+        let (exchange, begun) = match isolation {
+            // The time for creating the engine counts too.
+            Isolation::Request => (Held::Keeper(ctx.downgrade()), Some(Instant::now())),
+            _ => (Held::Kept(ctx.clone()), None),
         };
-        let call = Call::new(meta.clone(), exchange);
-        let (index, one, two) = (meta.index, call.clone(), call.clone());
-        let begin = beginning(move |ctx, vm| {
-            let (response, error) = match given {
-                Given::Nothing => (None, None),
-                Given::Onward(onward) => {
-                    *one.onward.lock() = onward;
-                    (None, None)
-                }
-                Given::Response(status, headers, body) => {
-                    let response = Response::given(status, headers, body);
-                    (Some(instance(vm, |known| &known.response, response)?), None)
-                }
-                Given::Error(error) => (None, Some(error)),
-            };
-            let id = one.id;
-            let context = Context::new(one, request, response);
-            let context = instance(vm, |known| &known.context, context)?;
-            let function = vm.hook(index, hook);
-            let missing = || Exception::throw_type(ctx, "the hook does not exist");
-            let function = function.ok_or_else(missing)?;
-            let object = context.as_inner().clone();
-            vm.contexts.borrow_mut().insert(id, object);
-            match error {
-                Some(error) => function.call((context, error.into_value(ctx)?)),
-                None if hook == Hook::Fetch => {
-                    let request = context.try_borrow_mut()?.handled(vm)?;
-                    let values = context.try_borrow()?.call().module.env.clone();
-                    function.call((request, env::object(ctx, vm, &values)?, context))
-                }
-                None => function.call((context,)),
-            }
-        });
+        let call = Call::with_onward(self.0.meta.clone(), exchange, onward);
         let convert = ending(move |ctx, vm, value| {
-            let keep = two.background.load(Relaxed) > 0;
-            let context = match hook {
-                Hook::Fetch => vm.contexts.borrow().get(two.id).cloned(),
-                _ => vm.contexts.borrow_mut().remove(two.id),
+            let (context, keep) = context_of(vm, hook)?;
+            let Some(context) = context.as_class() else {
+                return Err(rquickjs::Error::Unknown);
             };
-            let context = context.as_ref().and_then(|context| context.as_class());
-            let context = context.ok_or(rquickjs::Error::Unknown)?;
             Context::store_state(context, ctx)?;
             let finished = Finished {
                 ctx,
@@ -118,54 +93,100 @@ impl JsModule {
                 keep,
             };
             let converted = convert(&finished, value);
-            // The work of `waitUntil`, and the code behind a stream, may still pass the request of `fetch` on.
-            if hook == Hook::Fetch && two.background.load(Relaxed) == 0 {
-                vm.contexts.borrow_mut().remove(two.id);
+            if hook == Hook::Fetch {
+                release_context(vm);
             }
             converted
         });
-        let (owner, is_copy) = (call.clone(), ctx.is_shadow());
-        let end = move |result: Result<T, Failure>| {
-            if !is_copy {
-                owner
-                    .module
-                    .metrics
-                    .ran(hook, result.is_ok(), begun.elapsed());
-            }
-            result.map_err(|failure| owner.error(hook, failure))
+        let run = Run {
+            call: call.clone(),
+            hook,
+            is_copy: ctx.is_shadow(),
         };
-        if self.0.isolation == Isolation::Thread {
+        if isolation == Isolation::Thread {
             let group = self.0.group.of(ctx).clone();
-            let timed = call.clone();
+            let (timed, begun) = (call.clone(), Instant::now());
             let wall = move || begun + timed.wall();
+            let begin = beginning(move |ctx, vm| arguments.call(ctx, vm));
             return Either::Right(Box::pin(async move {
                 let theirs = group.clone();
                 let work =
                     move |thread| whole(theirs.slot_of_thread(thread), call, begun, begin, convert);
-                end(group.threads().run(is_copy, wall, work).await)
+                let result = group.threads().run(run.is_copy, wall, work).await;
+                run.end(result, begun.elapsed())
             }));
         }
-        let slot = match self.slot(ctx) {
-            Ok(SlotChoice::Here(slot)) if !(is_copy && slot.turns.is_needed()) => slot,
+        let slot = match self.slot(ctx, hook) {
+            Ok(SlotChoice::Here(slot)) if !(run.is_copy && slot.turns.is_needed()) => slot,
             Ok(soon) => {
+                let begun = begun.unwrap_or_else(Instant::now);
+                let begin = beginning(move |ctx, vm| arguments.call(ctx, vm));
                 return Either::Right(Box::pin(async move {
-                    end(whole(soon, call, begun, begin, convert).await)
+                    let result = whole(soon, call, begun, begin, convert).await;
+                    run.end(result, begun.elapsed())
                 }));
             }
-            Err(failure) => return Either::Left(ready(end(Err(failure)))),
+            Err(failure) => {
+                let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
+                return Either::Left(ready(run.end(Err(failure), took)));
+            }
         };
-        let mut invocation = Invocation::new(slot, call, begun);
-        match invocation.start(begin, convert) {
+        // The time in which another thread is still in the slot counts too.
+        let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
+        let mut invocation = Invocation::since(slot, call, begun);
+        match invocation.start(|ctx, vm| arguments.call(ctx, vm), convert) {
             Start::Ended(result) => {
+                let took = invocation.age();
                 invocation.finish();
-                Either::Left(ready(end(result)))
+                Either::Left(ready(run.end(result, took)))
             }
             Start::Waits(convert) => Either::Right(Box::pin(async move {
                 let result = invocation.wait(convert).await;
+                let took = invocation.age();
                 invocation.finish();
-                end(result)
+                run.end(result, took)
             })),
         }
+    }
+}
+
+/// A run of a hook, for its metrics and its error.
+struct Run {
+    call: Arc<Call>,
+    hook: Hook,
+    is_copy: bool,
+}
+
+impl Run {
+    fn end<T>(self, result: Result<T, Failure>, took: Duration) -> Result<T, Error> {
+        if !self.is_copy {
+            let metrics = &self.call.module.metrics;
+            metrics.ran(self.hook, result.is_ok(), took);
+        }
+        result.map_err(|failure| self.call.error(self.hook, failure))
+    }
+}
+
+/// The context of the hook that has just returned its result, and whether JavaScript may still access it.
+fn context_of<'js>(vm: &Vm<'js>, hook: Hook) -> rquickjs::Result<(Object<'js>, bool)> {
+    if let Some(call) = &*vm.current.borrow() {
+        let context = match hook {
+            Hook::Fetch => vm.contexts.borrow().get(call.id).cloned(),
+            _ => vm.contexts.borrow_mut().remove(call.id),
+        };
+        if let Some(context) = context {
+            return Ok((context, call.background.load(Relaxed) > 0));
+        }
+    }
+    Err(rquickjs::Error::Unknown)
+}
+
+/// Removes the context of a `fetch` handler, unless `waitUntil` or the code behind a stream may still pass its request on.
+fn release_context(vm: &Vm<'_>) {
+    if let Some(call) = &*vm.current.borrow()
+        && call.background.load(Relaxed) == 0
+    {
+        vm.contexts.borrow_mut().remove(call.id);
     }
 }
 

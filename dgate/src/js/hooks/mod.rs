@@ -15,13 +15,15 @@ use crate::js::engine::env::{Env, Secrets};
 use crate::js::engine::meta::Meta;
 use crate::js::invocation::group::Group;
 use crate::resource::{self, Isolation, OnError};
-use arguments::{GatewayError, Given, Head, incoming};
+use arguments::{Arguments, GatewayError, Given, Head, incoming};
 use dgate_core::hook::{Flow, HookSet, Hooks, Interrupt};
-use dgate_core::{Error, Exchange, Next, Request, Response, Target};
+use dgate_core::{Body, Error, Exchange, Next, Request, Response, Target};
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http_body::Body as _;
+use invoke::then;
 use results::{Changed, Modified};
+use std::future::ready;
 use std::sync::Arc;
 
 /// A compiled JavaScript or TypeScript module. Cloning it costs one reference count.
@@ -78,6 +80,18 @@ impl JsModule {
         self.has(Hook::ResponseModifier) || self.has(Hook::ErrorHandler)
     }
 
+    /// Prepares the later hooks of the module for a request that goes on.
+    fn send_on(&self, ctx: &Exchange, mut parts: Parts, body: Body) -> Request {
+        if self.has(Hook::ResponseModifier) {
+            restore_if_match(&mut parts.headers);
+        }
+        if self.looks_back() {
+            ctx.vars()
+                .insert(Head::of(&parts, !body.is_end_stream(), ctx));
+        }
+        Request::from_parts(parts, body)
+    }
+
     /// Whether requests pass if a hook fails.
     fn lenient(&self) -> bool {
         self.0.meta.on_error == OnError::Continue
@@ -98,28 +112,44 @@ impl Hooks for JsModule {
         &self.0.meta.name
     }
 
-    async fn request_modifier(&self, ctx: &Exchange, req: Request) -> Flow<Request> {
-        let (mut parts, mut body) = req.into_parts();
-        if self.has(Hook::RequestModifier) {
-            let spare_headers = self.lenient().then(|| parts.headers.clone());
-            if self.has(Hook::ErrorHandler) {
-                // If this hook fails, the module's own error handler runs and sees the original request.
-                ctx.vars()
-                    .insert(Head::of(&parts, !body.is_end_stream(), ctx));
-            }
-            let asked = Asked::of(&parts.method, &parts.headers);
-            let (cell, spare) = Spare::of(body, Side::Request);
-            let headers = std::mem::take(&mut parts.headers);
-            let request = Some(incoming(ctx, &parts, headers, cell));
-            let modified = self
-                .invoke(
-                    ctx,
-                    Hook::RequestModifier,
-                    request,
-                    Given::Nothing,
-                    move |finished, value| finished.request(value, &asked),
-                )
-                .await;
+    fn sees_extensions(&self) -> bool {
+        false
+    }
+
+    // The modifiers start at once, so that their futures need no room for the message and the arguments.
+    fn request_modifier<'s, 'c, 'f>(
+        &'s self,
+        ctx: &'c Exchange,
+        req: Request,
+    ) -> BoxFuture<'f, Flow<Request>>
+    where
+        's: 'f,
+        'c: 'f,
+        Self: 'f,
+    {
+        let (mut parts, body) = req.into_parts();
+        if !self.has(Hook::RequestModifier) {
+            return Box::pin(ready(Ok(self.send_on(ctx, parts, body))));
+        }
+        let spare_headers = self.lenient().then(|| parts.headers.clone());
+        if self.has(Hook::ErrorHandler) {
+            // If this hook fails, the module's own error handler runs and sees the original request.
+            ctx.vars()
+                .insert(Head::of(&parts, !body.is_end_stream(), ctx));
+        }
+        let asked = Asked::of(&parts.method, &parts.headers);
+        let (cell, spare) = Spare::of(body, Side::Request);
+        let headers = std::mem::take(&mut parts.headers);
+        let arguments = Arguments {
+            hook: Hook::RequestModifier,
+            request: Some(incoming(ctx, &parts, headers, cell)),
+            given: Given::Nothing,
+        };
+        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+            finished.request(value, &asked)
+        });
+        then(step, move |modified| {
+            let body;
             match modified {
                 Ok(Modified::Same(headers, same)) => (parts.headers, body) = (headers, same),
                 Ok(Modified::Replaced(new)) => {
@@ -132,33 +162,24 @@ impl Hooks for JsModule {
                     _ => return Err(error.into()),
                 },
             }
-        }
-        if self.has(Hook::ResponseModifier) {
-            restore_if_match(&mut parts.headers);
-        }
-        if self.looks_back() {
-            ctx.vars()
-                .insert(Head::of(&parts, !body.is_end_stream(), ctx));
-        }
-        Ok(Request::from_parts(parts, body))
+            Ok(self.send_on(ctx, parts, body))
+        })
     }
 
     async fn fetch_upstream(&self, ctx: &Exchange, head: &Parts) -> Flow<Option<Target>> {
         let length = head.headers.get(http::header::CONTENT_LENGTH);
         let has_body = length.is_some_and(|length| length != "0")
             || head.headers.contains_key(http::header::TRANSFER_ENCODING);
-        let seen = Some(Head::of(head, has_body, ctx).0);
+        let arguments = Arguments {
+            hook: Hook::FetchUpstream,
+            request: Some(Head::of(head, has_body, ctx).0),
+            given: Given::Nothing,
+        };
         let chosen = self
-            .invoke(
-                ctx,
-                Hook::FetchUpstream,
-                seen,
-                Given::Nothing,
-                |finished, value| {
-                    let target = finished.target(value)?;
-                    Ok((target, finished.context.borrow().request_headers()))
-                },
-            )
+            .invoke(ctx, arguments, None, |finished, value| {
+                let target = finished.target(value)?;
+                Ok((target, finished.context.borrow().request_headers()))
+            })
             .await;
         match chosen {
             Err(_) if self.lenient() => Ok(None),
@@ -195,23 +216,30 @@ impl Hooks for JsModule {
         self.handle(ctx, req, Some(next))
     }
 
-    async fn response_modifier(&self, ctx: &Exchange, res: Response) -> Flow<Response> {
+    fn response_modifier<'s, 'c, 'f>(
+        &'s self,
+        ctx: &'c Exchange,
+        res: Response,
+    ) -> BoxFuture<'f, Flow<Response>>
+    where
+        's: 'f,
+        'c: 'f,
+        Self: 'f,
+    {
         let (mut parts, body) = res.into_parts();
         let (seen, asked) = Head::seen(ctx);
         let spare_headers = self.lenient().then(|| parts.headers.clone());
         let asked = asked.answered(ctx, parts.status, &parts.headers);
         let (cell, spare) = Spare::of(body, Side::Response);
-        let given = Given::Response(parts.status, std::mem::take(&mut parts.headers), cell);
-        let changed = self
-            .invoke(
-                ctx,
-                Hook::ResponseModifier,
-                seen,
-                given,
-                move |finished, value| finished.response(value, &asked),
-            )
-            .await;
-        match changed {
+        let arguments = Arguments {
+            hook: Hook::ResponseModifier,
+            request: seen,
+            given: Given::Response(parts.status, std::mem::take(&mut parts.headers), cell),
+        };
+        let step = self.invoke(ctx, arguments, None, move |finished, value| {
+            finished.response(value, &asked)
+        });
+        then(step, move |changed| match changed {
             Ok(Changed::Same(status, headers, body)) => {
                 (parts.status, parts.headers) = (status, headers);
                 Ok(Response::from_parts(parts, body))
@@ -227,17 +255,21 @@ impl Hooks for JsModule {
                 }
                 _ => Err(error.into()),
             },
-        }
+        })
     }
 
     async fn error_handler(&self, ctx: &Exchange, err: Error) -> Result<Response, Error> {
         let (seen, asked) = Head::seen(ctx);
+        let arguments = Arguments {
+            hook: Hook::ErrorHandler,
+            request: seen,
+            given: Given::Error(GatewayError::of(&err)),
+        };
         let answer = self
             .invoke(
                 ctx,
-                Hook::ErrorHandler,
-                seen,
-                Given::Error(GatewayError::of(&err)),
+                arguments,
+                None,
                 move |finished, value| match class_of(&value) {
                     Some(_) => finished.reply(value, &asked).map(Some),
                     None if value.is_undefined() || value.is_null() => Ok(None),

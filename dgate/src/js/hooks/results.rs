@@ -7,6 +7,7 @@ use crate::js::bridge::next;
 use crate::js::bridge::request::{Replaced, Request as JsRequest};
 use crate::js::bridge::response::{class_of, of_value};
 use crate::js::engine::code::Hook;
+use crate::js::engine::raw;
 use crate::js::engine::text::text;
 use crate::js::engine::vm::Vm;
 use dgate_core::{Body, Response, Target};
@@ -74,7 +75,7 @@ impl<'js> Finished<'_, 'js> {
             return self.reply(value, asked).map(Modified::Reply);
         }
         let mut context = self.context.borrow_mut();
-        let returned = value.as_object().and_then(downcast::<JsRequest>);
+        let returned = raw::object(&value).and_then(downcast::<JsRequest>);
         let chosen = match returned {
             Some(request) => request,
             None if value.is_undefined() || value.is_null() => {
@@ -113,7 +114,7 @@ impl<'js> Finished<'_, 'js> {
             None if value.is_undefined() || value.is_null() => self
                 .context
                 .borrow()
-                .response()
+                .response_in_place()
                 .ok_or(rquickjs::Error::Unknown)?,
             None => return Err(self.wrong("responseModifier must return a Response or nothing")),
         };

@@ -14,6 +14,7 @@ use crate::js::bridge::response::class_of;
 use crate::js::engine::call::Call;
 use crate::js::engine::failure::{Failure, Limit};
 use crate::js::engine::operation::{Outcome, Started};
+use crate::js::engine::raw;
 use crate::js::engine::vm::{Settled, Vm};
 use dgate_core::Exchange;
 use dgate_core::exchange::Background;
@@ -48,6 +49,12 @@ impl<T, F> Convert<T> for F where
 {
 }
 
+/// Calls a function in the engine.
+type Begin<'a> = &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<Value<'js>>;
+
+/// Takes the result of that function.
+type End<'a> = &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<()>;
+
 /// An invocation, as described at the top of this file. If it is dropped before [`Self::finish`], the client has
 /// disconnected.
 pub(crate) struct Invocation {
@@ -66,7 +73,8 @@ pub(crate) struct Invocation {
     started: Vec<Started>,
     /// Finished operations that the engine has not processed yet.
     ended: VecDeque<(u64, Outcome)>,
-    begun: Instant,
+    /// `None` if the invocation begins with its first entry. Most end there too, and need no clock of their own.
+    begun: Option<Instant>,
     wall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -92,6 +100,11 @@ pub(crate) enum Start<T, C> {
 
 impl Invocation {
     pub(crate) fn new(slot: Arc<Slot>, call: Arc<Call>, begun: Instant) -> Self {
+        Self::since(slot, call, Some(begun))
+    }
+
+    /// An invocation that has begun at this time, or that begins with its first entry.
+    pub(crate) fn since(slot: Arc<Slot>, call: Arc<Call>, begun: Option<Instant>) -> Self {
         slot.present.asked.fetch_add(1, Relaxed);
         if let Some(outside) = &call.module.services.outside {
             outside.began();
@@ -109,6 +122,23 @@ impl Invocation {
             ended: VecDeque::new(),
             begun,
             wall: None,
+        }
+    }
+
+    /// When the invocation began. Without `begun`, the first call must directly follow the first entry.
+    fn beginning(&mut self) -> Instant {
+        let took = Duration::from_nanos(self.call.took.load(Relaxed));
+        *self.begun.get_or_insert_with(|| {
+            let now = Instant::now();
+            now.checked_sub(took).unwrap_or(now)
+        })
+    }
+
+    /// The time since the invocation began.
+    pub(crate) fn age(&self) -> Duration {
+        match self.begun {
+            Some(begun) => begun.elapsed(),
+            None => Duration::from_nanos(self.call.took.load(Relaxed)),
         }
     }
 
@@ -140,31 +170,43 @@ impl Invocation {
     where
         C: for<'js> FnOnce(&Ctx<'js>, &Vm<'js>, Value<'js>) -> rquickjs::Result<T>,
     {
-        let id = self.call.id;
-        let mut convert = Some(convert);
-        let slot = &self.slot;
-        let now = slot.enter(&self.call, &mut self.started, |ctx, vm| {
+        let (mut begin, mut convert, mut converted) = (Some(begin), Some(convert), None);
+        let entered = self.first_entry(
+            &mut |ctx, vm| match begin.take() {
+                Some(begin) => begin(ctx, vm),
+                None => Err(rquickjs::Error::Unknown),
+            },
+            &mut |ctx, vm, value| {
+                if let Some(convert) = convert.take() {
+                    converted = Some(convert(ctx, vm, value)?);
+                }
+                Ok(())
+            },
+        );
+        match (entered, converted, convert) {
+            (Err(failure), ..) => Start::Ended(Err(failure)),
+            (Ok(()), Some(converted), _) => Start::Ended(Ok(converted)),
+            (Ok(()), None, Some(convert)) => {
+                // Later entries overwrite the duration of this one.
+                self.beginning();
+                Start::Waits(convert)
+            }
+            (Ok(()), None, None) => Start::Ended(Err(Failure::Broken("it ended twice".to_owned()))),
+        }
+    }
+
+    /// The part of [`Self::start`] that is not generic. It calls `end` if the result is there at once.
+    fn first_entry(&mut self, begin: Begin<'_>, end: End<'_>) -> Result<(), Failure> {
+        let (slot, id) = (&self.slot, self.call.id);
+        slot.enter(&self.call, &mut self.started, |ctx, vm| {
             let value = begin(ctx, vm)?;
             slot.drain(ctx);
-            let Some(value) = awaited(vm, id, value)? else {
-                slot.drain(ctx);
-                return Ok(None);
-            };
-            match convert.take() {
-                Some(convert) => {
-                    let converted = convert(ctx, vm, value)?;
-                    slot.drain(ctx);
-                    Ok(Some(converted))
-                }
-                None => Ok(None),
+            if let Some(value) = awaited(vm, id, value)? {
+                end(ctx, vm, value)?;
             }
-        });
-        match (now, convert) {
-            (Ok(None), Some(convert)) => Start::Waits(convert),
-            (Ok(Some(now)), _) => Start::Ended(Ok(now)),
-            (Err(failure), _) => Start::Ended(Err(failure)),
-            (Ok(None), None) => Start::Ended(Err(Failure::Broken("it ended twice".to_owned()))),
-        }
+            slot.drain(ctx);
+            Ok(())
+        })
     }
 
     /// Continues after the first entry.
@@ -218,7 +260,7 @@ impl Invocation {
                 && self.renews
                 && (self.stage == Stage::Asked || self.call.sending() > 0)
             {
-                streamed += self.call.renew(self.begun.elapsed());
+                streamed += self.call.renew(self.age());
                 if streamed > SLICE && pin!(tokio::task::yield_now()).poll(cx).is_pending() {
                     return Poll::Pending;
                 }
@@ -276,12 +318,14 @@ impl Invocation {
         while let Poll::Ready(end) = self.operations.poll_next(cx) {
             self.ended.push_back(end);
         }
-        in_turn(&mut self.ended.make_contiguous()[known..]);
+        if self.ended.len() > known + 1 {
+            in_turn(&mut self.ended.make_contiguous()[known..]);
+        }
     }
 
     /// Ready when the total time is over. The timer is created only when the invocation waits.
     fn poll_wall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let end = self.begun + self.call.wall();
+        let end = self.beginning() + self.call.wall();
         let wall = self
             .wall
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
@@ -304,7 +348,7 @@ impl Invocation {
             operations: std::mem::take(&mut self.operations),
             started: std::mem::take(&mut self.started),
             ended: std::mem::take(&mut self.ended),
-            begun: self.begun,
+            begun: Some(self.beginning()),
             wall: self.wall.take(),
         }
     }
@@ -319,10 +363,10 @@ impl Invocation {
 
 /// The value of a promise that is already settled. Otherwise watches the promise.
 fn awaited<'js>(vm: &Vm<'js>, id: u64, value: Value<'js>) -> rquickjs::Result<Option<Value<'js>>> {
-    let Some(object) = value.as_object() else {
+    let Some(object) = raw::object(&value) else {
         return Ok(Some(value));
     };
-    let promise = match object.as_promise() {
+    let promise = match value.is_promise().then(|| value.as_promise()).flatten() {
         Some(promise) => promise.clone(),
         None if is_thenable(object)? => {
             let glue = vm.glue()?;

@@ -48,6 +48,7 @@ impl Invocation {
         if !self.slot.turns.moves() && !self.brings_much() {
             return Ok(entry(self));
         }
+        turn.leave_worker();
         // The whole invocation moves. If the client disconnects, it is dropped after the entry, before the turn.
         let stage = std::mem::replace(&mut self.stage, Stage::Moved);
         let (mut moved, index) = (self.take(stage), worker());

@@ -36,6 +36,9 @@ const GRACE: Duration = Duration::from_millis(10);
 /// Number of slots in the process.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
+/// What an entry does. It is called once.
+type Work<'a> = &'a mut dyn for<'js> FnMut(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<()>;
+
 /// A slot, as described at the top of this file.
 pub(crate) struct Slot {
     context: Context,
@@ -186,6 +189,23 @@ impl Slot {
         started: &mut Vec<Started>,
         work: impl for<'js> FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<R>,
     ) -> Result<R, Failure> {
+        let (mut work, mut result) = (Some(work), None);
+        self.enter_once(call, started, &mut |ctx, vm| {
+            if let Some(work) = work.take() {
+                result = Some(work(ctx, vm)?);
+            }
+            Ok(())
+        })?;
+        result.ok_or_else(|| Failure::Broken("an entry has no result".to_owned()))
+    }
+
+    /// The part of [`Self::enter`] that all hooks share. It is not generic, so it takes room in the processor's cache once.
+    fn enter_once(
+        &self,
+        call: &Arc<Call>,
+        started: &mut Vec<Started>,
+        work: Work<'_>,
+    ) -> Result<(), Failure> {
         if self.slow.load(Relaxed) {
             // Sends complete responses first, so that they do not wait for this entry.
             dgate_core::batch::flush();
@@ -205,13 +225,13 @@ impl Slot {
         })
     }
 
-    fn run<'js, R>(
+    fn run(
         &self,
-        ctx: &Ctx<'js>,
+        ctx: &Ctx<'_>,
         call: &Arc<Call>,
         started: &mut Vec<Started>,
-        work: impl FnOnce(&Ctx<'js>, &Vm<'js>) -> rquickjs::Result<R>,
-    ) -> Result<R, Failure> {
+        work: Work<'_>,
+    ) -> Result<(), Failure> {
         let vm = &*vm(ctx).map_err(|e| Failure::Broken(e.to_string()))?;
         let limits = &call.module.limits;
         let before = call.spent.load(Relaxed);
@@ -243,6 +263,7 @@ impl Slot {
         let interrupted = self.clock.tripped();
         let (took, spent) = self.clock.spent();
         call.spent.store(before + spent.as_nanos() as u64, Relaxed);
+        call.took.store(took.as_nanos() as u64, Relaxed);
         self.turns.record(spent);
         self.slow.store(took > SLOW, Relaxed);
         if took > SLOW {

@@ -6,7 +6,7 @@
 use super::{answer, compiled, exchange, module, text};
 use crate::js::JsModule;
 use crate::js::bridge::context::Context as JsContext;
-use crate::js::bridge::incoming::Incoming;
+use crate::js::bridge::incoming::{Incoming, RequestHead};
 use crate::js::bridge::response::Response as JsResponse;
 use crate::js::bridge::tape::{Side, Spare};
 use crate::js::engine::call::{Call, Held};
@@ -75,14 +75,13 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
     let headers = || http::HeaderMap::from_iter([(http::header::COOKIE, "a=b".parse().unwrap())]);
     let body = || Spare::of(Body::from("some text"), Side::Request).0;
     let uri = "/a?b=c".parse().unwrap();
-    let request = Incoming {
+    let head = RequestHead {
         method: http::Method::POST,
         uri,
-        headers: Arc::new(headers()),
+        headers: headers(),
         https: false,
-        body: body(),
-        body_gone: false,
     };
+    let request = Incoming::new(head, body());
     let response = JsResponse::given(http::StatusCode::OK, headers(), body());
     let response = Class::instance(ctx.clone(), response)?;
     let context = JsContext::new(call, Some(request), Some(response));

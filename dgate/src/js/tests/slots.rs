@@ -36,10 +36,10 @@ async fn a_slot_stays_with_its_worker_between_the_hooks_of_a_request() {
         "{HELLO} export const responseModifier = () => {{}};"
     )));
     let (group, request) = (&module.0.group, exchange());
-    let first = Arc::downgrade(&group.slot_for(&request).wait().await.unwrap());
+    let first = Arc::downgrade(&group.slot_for(Some(&request)).wait().await.unwrap());
     let _other = group.slot_of_thread(0).wait().await.unwrap();
     group.sweep(Duration::from_secs(3600));
-    let second = group.slot_for(&request).wait().await.unwrap();
+    let second = group.slot_for(Some(&request)).wait().await.unwrap();
     assert_eq!(first.as_ptr(), Arc::as_ptr(&second));
 }
 

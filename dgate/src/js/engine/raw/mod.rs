@@ -91,6 +91,12 @@ pub(crate) fn look_at<T>(string: &JsString<'_>, look: impl FnOnce(&[u8]) -> T) -
     }
 }
 
+/// The value as an object. [`Value::as_object`] first asks the engine which of six kinds of object it is.
+pub(crate) fn object<'a, 'js>(value: &'a Value<'js>) -> Option<&'a rquickjs::Object<'js>> {
+    // SAFETY: the value has the tag of an object.
+    value.is_object().then(|| unsafe { value.ref_object() })
+}
+
 /// Whether an object is one of JavaScript's plain objects or arrays.
 pub(crate) fn is_plain(object: &rquickjs::Object<'_>) -> bool {
     /// `JS_CLASS_OBJECT`, the first class of the engine.

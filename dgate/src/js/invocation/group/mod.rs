@@ -228,11 +228,13 @@ impl Group {
         SlotChoice::Soon(self.clone(), 0)
     }
 
-    /// The slot for a request of this worker.
-    pub(crate) fn slot_for(self: &Arc<Self>, request: &Exchange) -> SlotChoice {
+    /// The slot for a request of this worker. `request` is `None` if an earlier hook has already registered it.
+    pub(crate) fn slot_for(self: &Arc<Self>, request: Option<&Exchange>) -> SlotChoice {
         let at = dgate_core::upstream::worker().min(self.workers - 1);
         let mut seat = self.seats[at].lock();
-        if self.several_hooks {
+        if self.several_hooks
+            && let Some(request) = request
+        {
             seat.keep_for(request);
         }
         match seat.choose(self.most) {
