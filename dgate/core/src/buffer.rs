@@ -39,19 +39,23 @@ pub fn poll_read(
 }
 
 /// Adds a header line. With `title`, the name is written like `Content-Type`.
-#[inline]
+#[inline(always)]
 pub fn put_header(text: &mut Vec<u8>, name: &str, value: &[u8], title: bool) {
     let start = text.len();
     text.extend_from_slice(name.as_bytes());
     if title {
-        let words = text[start..].split_mut(|b| *b == b'-');
-        words
-            .filter_map(<[u8]>::first_mut)
-            .for_each(u8::make_ascii_uppercase);
+        capitalize(&mut text[start..]);
     }
     text.extend_from_slice(b": ");
     text.extend_from_slice(value);
     text.extend_from_slice(b"\r\n");
+}
+
+#[inline(never)]
+fn capitalize(name: &mut [u8]) {
+    name.split_mut(|b| *b == b'-')
+        .filter_map(<[u8]>::first_mut)
+        .for_each(u8::make_ascii_uppercase);
 }
 
 /// Parses a length of at most 18 digits, without a sign.

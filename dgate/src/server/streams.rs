@@ -38,8 +38,16 @@ pub(super) fn max_header_list(limits: &ConnLimits) -> usize {
 
 /// Removes headers of HTTP/1.1 connections (RFC 9113 §8.2.2), and adds `Date` and `Content-Length`.
 pub(super) fn settle(headers: &mut HeaderMap, body: &impl Body) {
-    // One pass is cheaper than a lookup for each name, and most responses have none of them.
-    if headers.keys().any(|name| HOP.contains(name)) {
+    // One pass is cheaper than a lookup for each name.
+    let (mut has_hop, mut has_date, mut has_length) = (false, false, false);
+    for name in headers.keys() {
+        match *name {
+            DATE => has_date = true,
+            CONTENT_LENGTH => has_length = true,
+            _ => has_hop |= HOP.contains(name),
+        }
+    }
+    if has_hop {
         if let Some(listed) = headers.remove(CONNECTION) {
             for name in listed.to_str().unwrap_or_default().split(',') {
                 headers.remove(name.trim());
@@ -48,11 +56,14 @@ pub(super) fn settle(headers: &mut HeaderMap, body: &impl Body) {
         for name in &HOP {
             headers.remove(name);
         }
+        // `Connection` may have listed them.
+        has_date = headers.contains_key(DATE);
+        has_length = headers.contains_key(CONTENT_LENGTH);
     }
-    if !headers.contains_key(DATE) {
+    if !has_date {
         headers.insert(DATE, date::with(HeaderValue::clone));
     }
-    if !headers.contains_key(CONTENT_LENGTH)
+    if !has_length
         && !body.is_end_stream()
         && let Some(length) = body.size_hint().exact()
     {

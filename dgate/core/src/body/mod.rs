@@ -30,6 +30,13 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 /// A boxed future, as object-safe traits return it.
 pub type BoxFuture<T> = futures_util::future::BoxFuture<'static, T>;
 
+/// Creates a large future in its box. `Box::pin` would create it on the stack and copy it, with all its unused space.
+#[doc(hidden)]
+#[inline(always)]
+pub fn pin_in_place<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), create()))
+}
+
 /// Turns any request body into a [`Body`]. A body that has already ended needs no allocation.
 pub fn boxed<B>(body: B) -> Body
 where

@@ -8,6 +8,7 @@
 use super::{Inner, call_when_ready};
 use crate::body::{BoxError, BoxFuture, Request, RequestBody, Response, Upload};
 use crate::exchange::Exchange;
+use futures_util::future::Either;
 use http::request::Parts;
 use std::mem::replace;
 use tower_layer::Layer;
@@ -92,10 +93,16 @@ pub(crate) enum Optional<A, B> {
 }
 
 impl<X: Send, A: Step<X>, B: Step<X>> Step<X> for Optional<A, B> {
-    async fn run(&self, call: &mut Call, state: &mut X) -> Result<Response, BoxError> {
+    // No `async fn`, which would copy the response once more for each optional layer.
+    #[inline(always)]
+    fn run(
+        &self,
+        call: &mut Call,
+        state: &mut X,
+    ) -> impl Future<Output = Result<Response, BoxError>> + Send {
         match self {
-            Self::With(stack) => stack.run(call, state).await,
-            Self::Without(stack) => stack.run(call, state).await,
+            Self::With(stack) => Either::Left(stack.run(call, state)),
+            Self::Without(stack) => Either::Right(stack.run(call, state)),
         }
     }
 }

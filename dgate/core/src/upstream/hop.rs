@@ -79,6 +79,10 @@ impl Via {
 /// Joins the `Cookie` fields of HTTP/2 into one, as HTTP/1.1 requires (RFC 9113 §8.2.3). Code that reads cookies needs
 /// it too.
 pub fn join_cookies(headers: &mut HeaderMap) {
+    // No name is repeated.
+    if headers.len() == headers.keys_len() {
+        return;
+    }
     let crumbs = headers.get_all(header::COOKIE).iter();
     let crumbs: Vec<_> = crumbs.map(HeaderValue::as_bytes).collect();
     if crumbs.len() < 2 {

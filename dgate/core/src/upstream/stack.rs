@@ -7,7 +7,7 @@ use super::endpoint::{BalanceLayer, Endpoints, Progress};
 use super::forward::ForwardLayer;
 use super::grpc::Calls;
 use super::protection::Protection;
-use crate::body::{BoxError, BoxFuture, Request, Response};
+use crate::body::{BoxError, BoxFuture, Request, Response, pin_in_place};
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::hook::FetchUpstreamLayer;
@@ -113,7 +113,7 @@ impl<S: Step<Progress> + 'static> Answer for Arc<Stack<S>> {
     fn answer_in(&self, ctx: Exchange, req: Request) -> BoxFuture<Result<Response, BoxError>> {
         let (stack, mut call) = (self.clone(), Call::new(ctx, req));
         call.track_upload();
-        Box::pin(async move {
+        pin_in_place(|| async move {
             let mut progress = Progress::default();
             let result = stack.steps.run(&mut call, &mut progress).await;
             result.map_err(|error| {

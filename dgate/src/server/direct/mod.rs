@@ -21,6 +21,7 @@ use super::state::ConnState;
 use super::upload::Upload;
 use super::upload::feed::{Feed, Reader};
 use super::wire::{Transport, Wire};
+use dgate_core::body::pin_in_place;
 use dgate_core::upstream::HeaderCase;
 use http::{HeaderMap, Method, StatusCode};
 use pin_project_lite::pin_project;
@@ -71,8 +72,9 @@ impl<H: Handler> Direct<H> {
         let body = Reader::new(first, feed.as_ref(), usual.length);
         let bare = usual.request.method() == Method::HEAD;
         let request = usual.request.map(|()| Upload::of_reader(body));
-        Some(Box::pin(Self {
-            call: Some(calls.handler.call(&calls.info, request)),
+        let call = calls.handler.call(&calls.info, request);
+        Some(pin_in_place(|| Self {
+            call: Some(call),
             sending: None,
             feed,
             bare,

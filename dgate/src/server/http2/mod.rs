@@ -22,6 +22,7 @@ use super::streams::{ARRIVAL, LOCAL_RESETS, max_header_list, settle};
 use super::upload::Upload;
 use super::upload::window::{SIZES, Windows};
 use bytes::Bytes;
+use dgate_core::body::pin_in_place;
 use dgate_core::exchange::EarlyHints;
 use dgate_core::frames::{RESET_MEMORY, RESET_STREAMS, Tolerant};
 use h2::server::{Builder, Connection, SendResponse};
@@ -180,13 +181,14 @@ where
         };
         let call = || self.calls.handler.call(info, request);
         let call = stream.hints.during(info, call, drop);
-        tokio::spawn(async move {
+        // Boxed, because tokio copies the future of a task several times.
+        tokio::spawn(pin_in_place(|| async move {
             if let Err(error) = stream.run(pin!(call), |_, _| Ok(false)).await {
                 tracing::debug!(%error, "an HTTP/2 response ended early");
             }
             drop(stream);
             drop(running);
-        });
+        }));
     }
 }
 

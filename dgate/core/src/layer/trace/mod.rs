@@ -279,9 +279,10 @@ impl Record {
         let is_wanted = AccessRecord::is_wanted() || ctx.has_debug_token();
         let access = is_wanted.then(|| AccessRecord::begin(req));
         let line = || {
-            [req.method().as_str(), " ", req.uri().path()]
-                .concat()
-                .into()
+            let (method, path) = (req.method().as_str(), req.uri().path());
+            let mut line = String::with_capacity(method.len() + 1 + path.len());
+            line.extend([method, " ", path]);
+            line.into()
         };
         Self {
             ctx,
