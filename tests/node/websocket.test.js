@@ -41,8 +41,12 @@ function echo(socket) {
 
 const app = await world.listen(async (req, res) => {
   if (req.url === "/hinted") {
-    res.writeEarlyHints({ link: "</hint.css>; rel=preload; as=style" });
+    const hint = () => res.writeEarlyHints({ link: "</hint.css>; rel=preload; as=style" });
+    // Chromium drops a hint that arrives before it starts to read the response, which is common on loopback.
+    const again = setInterval(hint, 1000);
+    hint();
     await once(app.server, "preloaded");
+    clearInterval(again);
   }
   if (req.url === "/hint.css") app.server.emit("preloaded");
   res.setHeader("content-type", "text/html").end("page");
