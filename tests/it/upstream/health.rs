@@ -248,6 +248,37 @@ async fn a_rebuilt_upstream_keeps_the_health_of_its_endpoints() {
 }
 
 #[tokio::test]
+async fn other_settings_of_a_check_do_not_revive_an_endpoint() {
+    let passive = |failures: u8| json!({"passive": {"failures": failures, "eject_for": "60s"}});
+    let cases = [
+        (
+            active(json!({})),
+            active(json!({"interval": "1h"})),
+            [0, 10],
+        ),
+        (passive(2), passive(50), [0, 10]),
+        // No check is left that could end these states.
+        (active(json!({})), passive(50), [5, 5]),
+        (passive(2), active(json!({"interval": "1h"})), [5, 5]),
+    ];
+    for (before, after, expected) in cases {
+        let (bad, (_, well)) = (failing(), checked(200));
+        let older = watched(&[bad.url(), well.url()], before);
+        poll_until(DEADLINE, "one healthy endpoint", async || {
+            shares(&older, &[&bad, &well]).await == [0, 10]
+        })
+        .await;
+        let heir = Upstream::builder()
+            .endpoint(bad.url())
+            .endpoint(well.url())
+            .health_check(serde_json::from_value(after.clone()).unwrap())
+            .inherit(&older);
+        let heir = heir.build().unwrap();
+        assert_eq!(shares(&heir, &[&bad, &well]).await, expected, "{after}");
+    }
+}
+
+#[tokio::test]
 async fn checks_accept_unusual_response_heads() {
     for lines in ["X-A : b\r\n".to_owned(), "X-A: b\r\n".repeat(150)] {
         let head =

@@ -52,10 +52,16 @@ impl EndpointState {
             let same = older.and_then(|o| o.breaker.clone().filter(|b| b.config() == config));
             same.unwrap_or_else(|| Arc::new(breaker(config.clone(), names.clone())))
         });
-        let health = config.health.as_ref().map(|config| {
-            let same = older.and_then(|o| o.health.clone().filter(|h| h.config() == config));
-            same.unwrap_or_else(|| Health::new(config.clone(), names.clone(), probe()))
-        });
+        let health =
+            config
+                .health
+                .as_ref()
+                .map(|config| match older.and_then(|o| o.health.as_ref()) {
+                    Some(same) if same.config() == config => same.clone(),
+                    other => {
+                        Health::new(config.clone(), names.clone(), probe(), other.map(|h| &**h))
+                    }
+                });
         let load = config
             .load
             .then(|| older.and_then(|o| o.load.clone()))

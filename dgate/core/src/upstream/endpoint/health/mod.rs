@@ -53,17 +53,40 @@ impl Drop for Checks {
 impl Health {
     /// Healthy until a check fails. `probe` describes how active checks connect. They start at once inside a tokio
     /// runtime, otherwise with the first request.
-    pub(super) fn new(config: HealthConfig, names: Option<Names>, probe: Probe) -> Arc<Self> {
+    ///
+    /// `older` has other settings. Its findings stay for the kinds of check that remain, so that a change of a setting
+    /// sends no requests to a broken endpoint.
+    pub(super) fn new(
+        config: HealthConfig,
+        names: Option<Names>,
+        probe: Probe,
+        older: Option<&Self>,
+    ) -> Arc<Self> {
+        let unhealthy = config.active.is_some() && older.is_some_and(|o| o.unhealthy.load(Relaxed));
+        let ejected_until = older
+            .zip(config.passive.as_ref().filter(|p| p.max_ejected > 0.0))
+            .map_or(0, |(older, passive)| {
+                let left = older
+                    .ejected_until
+                    .load(Relaxed)
+                    .saturating_sub(older.now());
+                left.min(passive.eject_for.as_millis() as u64)
+            });
+        // The old settings may have been the mistake, so one success with the new ones is enough.
+        let successes = config.active.as_ref().filter(|_| unhealthy);
+        let row = successes.map_or(0, |active| i64::from(active.healthy) - 1);
         let health = Arc::new(Self {
             config,
             names,
             begun: Instant::now(),
-            unhealthy: AtomicBool::new(false),
-            row: AtomicI64::new(0),
-            ejected_until: AtomicU64::new(0),
+            unhealthy: AtomicBool::new(unhealthy),
+            row: AtomicI64::new(row),
+            ejected_until: AtomicU64::new(ejected_until),
             failures: Mutex::default(),
-            lifted_by_checks: AtomicBool::new(false),
-            had_outage: AtomicBool::new(false),
+            lifted_by_checks: AtomicBool::new(
+                older.is_some_and(|o| o.lifted_by_checks.load(Relaxed)),
+            ),
+            had_outage: AtomicBool::new(older.is_some_and(|o| o.had_outage.load(Relaxed))),
             probe,
             checking: AtomicBool::new(false),
             checks: Mutex::new(None),
