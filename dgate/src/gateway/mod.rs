@@ -323,7 +323,8 @@ impl Edge {
     ) -> Result<Pipeline, Error> {
         let error = match routed {
             Ok(Resolved::Route(route, params)) => {
-                ctx.set_route(route.info.clone(), params);
+                let info = site.map_or_else(|| route.info.clone(), |site| site.info_of(&route));
+                ctx.set_route(info, params);
                 return Ok(route.pipeline.clone());
             }
             // Clients and caches take 404 and 405 as final.

@@ -1,9 +1,11 @@
 //! The compiled configuration. A [`Snapshot`] is immutable, and each request loads the current one once.
-//! Nothing in this module writes, and the router never waits.
+//! Nothing in this module writes to the storage, and the router never waits. The first request of a route after a change
+//! of the consumers takes a short lock of its namespace.
 
 mod ambiguity;
 pub mod certificates;
 mod compile;
+mod consumers;
 pub mod domain;
 #[cfg(feature = "admin")]
 pub(crate) mod explain;
@@ -22,6 +24,7 @@ use crate::resource::pattern::reading;
 use ambiguity::{Dots, Guards};
 use arc_swap::ArcSwap;
 use certificates::Access;
+use consumers::LatestInfo;
 use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
 use dgate_core::placeholder::spell_parameter;
@@ -91,7 +94,10 @@ pub struct Route {
 
 /// A [`Route`] with the parts that only the gateway needs.
 pub(crate) struct CompiledRoute {
+    /// Without the consumers. Requests get [`Site::info_of`].
     pub(crate) info: Arc<RouteInfo>,
+    /// Present if a plugin of the route needs the consumers.
+    latest: Option<Arc<LatestInfo>>,
     pub(crate) pipeline: Pipeline,
     pub(crate) max_body: Option<u64>,
     /// Created when a program asks for it.
@@ -112,6 +118,7 @@ impl CompiledRoute {
     fn new(info: Arc<RouteInfo>, pipeline: Pipeline) -> Self {
         Self {
             info,
+            latest: None,
             pipeline,
             max_body: None,
             public: OnceLock::new(),
@@ -123,13 +130,21 @@ impl CompiledRoute {
         }
     }
 
+    /// The same route for hooks and logs, with another stack.
+    fn with_stack(&self, pipeline: Pipeline) -> Self {
+        Self {
+            latest: self.latest.clone(),
+            ..Self::new(self.info.clone(), pipeline)
+        }
+    }
+
     /// Adds the route for the paths that `trailing_slash` redirects, if it does.
     fn with(self, trailing_slash: TrailingSlash) -> Arc<Self> {
         let redirect = (trailing_slash == TrailingSlash::Redirect).then(|| Self {
             first: self.first.clone(),
             outer: self.outer.clone(),
             guards: self.guards.clone(),
-            ..Self::new(self.info.clone(), stack::redirect(&self.first, &self.outer))
+            ..self.with_stack(stack::redirect(&self.first, &self.outer))
         });
         Arc::new(Self {
             redirect: redirect.map(Arc::new),
@@ -137,15 +152,18 @@ impl CompiledRoute {
         })
     }
 
-    fn public(&self) -> Arc<Route> {
-        let public = self.public.get_or_init(|| {
+    fn public(&self, table: &Table) -> Arc<Route> {
+        let create = || {
             Arc::new(Route {
-                info: self.info.clone(),
+                info: table.info_of(self),
                 pipeline: self.pipeline.clone(),
                 max_body: self.max_body,
             })
-        });
-        public.clone()
+        };
+        match self.latest {
+            Some(_) => create(),
+            None => self.public.get_or_init(create).clone(),
+        }
     }
 
     /// Responds to an error that occurred before the stack, through the plugins that cover errors.
@@ -278,6 +296,12 @@ impl Site {
         stack::refuse(&self.table.first, &self.table.outer, error)
     }
 
+    /// What hooks and logs see of one of its routes.
+    #[inline]
+    pub(crate) fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
+        self.table.info_of(route)
+    }
+
     /// The name of its namespace.
     pub(crate) fn namespace(&self) -> &Arc<str> {
         &self.table.namespace
@@ -300,7 +324,7 @@ impl Site {
     fn route_at(&self, host: Option<&str>, req: &mut Request) -> Routed {
         let ctx = Exchange::ensure(req);
         match self.resolve_at(host, &ctx, req) {
-            Ok(Resolved::Route(route, params)) => Routed::Route(route.public(), params),
+            Ok(Resolved::Route(route, params)) => Routed::Route(route.public(&self.table), params),
             Ok(Resolved::MethodNotAllowed(methods)) => Routed::MethodNotAllowed(methods),
             Ok(Resolved::NotFound) | Err(_) => Routed::NotFound,
         }

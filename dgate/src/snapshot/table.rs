@@ -1,10 +1,12 @@
 //! The routes of one namespace, with the rules for HEAD requests and CORS preflights.
 
+use super::consumers::ConsumerVersion;
 use super::matcher::Matchers;
 use super::router::{HostRouter, Match, Methods};
 use super::{CompiledRoute, path, stack};
 use crate::resource::SharedMap;
 use dgate_core::Request;
+use dgate_core::exchange::RouteInfo;
 use dgate_core::plugin::Plugged;
 use http::{HeaderMap, Method, header};
 use std::sync::Arc;
@@ -20,6 +22,7 @@ pub(super) struct Table {
     pub(super) first: Vec<Plugged>,
     /// The outer layers for these errors.
     pub(super) outer: stack::Outer,
+    pub(super) consumers: Option<Arc<ConsumerVersion>>,
 }
 
 /// The parts of a request that decide its route.
@@ -49,6 +52,15 @@ impl Table {
     pub(super) fn routes(&self) -> impl Iterator<Item = &Arc<CompiledRoute>> {
         let all = self.declared.values().chain(&self.own);
         all.flat_map(|route| [route].into_iter().chain(&route.redirect))
+    }
+
+    /// What hooks and logs see of one of its routes.
+    #[inline]
+    pub(super) fn info_of(&self, route: &CompiledRoute) -> Arc<RouteInfo> {
+        match (&route.latest, &self.consumers) {
+            (Some(latest), Some(consumers)) => consumers.added_to(&route.info, latest),
+            _ => route.info.clone(),
+        }
     }
 
     /// `host` replaces that of the request.

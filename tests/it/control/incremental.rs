@@ -400,7 +400,8 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
         (delete(Kind::Route, "r99"), &[99]),
         (put(Kind::Service, service("s2", 1)), &[]),
         (put(Kind::Service, service("s1", 2)), &[7, 200]),
-        (put(Kind::Consumer, json!({"name": "ann"})), &[150]),
+        (put(Kind::Consumer, json!({"name": "ann"})), &[]),
+        (delete(Kind::Consumer, "ann"), &[]),
     ];
     let all = |follower: &Follower| {
         Vec::from_iter((0..=300).map(|n| follower.route("a.test", &format!("/r{n}"))))
@@ -409,8 +410,9 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
         let before = all(&follower);
         assert!(follower.change(change));
         let after = all(&follower);
-        let differs =
-            |n: &usize| before[*n].as_ref().map(Arc::as_ptr) != after[*n].as_ref().map(Arc::as_ptr);
+        // Each compilation of a route allocates its name.
+        let name = |route: &Arc<dgate::snapshot::Route>| route.info.name.as_ptr();
+        let differs = |n: &usize| before[*n].as_ref().map(name) != after[*n].as_ref().map(name);
         assert_eq!(Vec::from_iter((0..=300).filter(differs)), expected);
     }
 }
@@ -418,7 +420,6 @@ async fn a_change_compiles_only_the_routes_that_depend_on_it() {
 #[tokio::test]
 async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
     let mut follower = Follower::new(Vec::new()).await;
-    // A secret of namespace `default` would lead to a full compilation.
     let in_shop = |kind: Kind, mut resource: Value| {
         resource["namespace"] = "shop".into();
         put(kind, resource)

@@ -149,6 +149,31 @@ pub struct RouteInfo {
     pub idle_timeout: Option<Duration>,
 }
 
+impl RouteInfo {
+    /// A copy with other consumers and the same counters.
+    #[doc(hidden)]
+    pub fn with_consumers(&self, consumers: Option<Arc<Consumers>>) -> Self {
+        Self {
+            namespace: self.namespace.clone(),
+            namespace_tags: self.namespace_tags.clone(),
+            name: self.name.clone(),
+            tags: self.tags.clone(),
+            paths: self.paths.clone(),
+            parameters: self.parameters.clone(),
+            prefixes: self.prefixes.clone(),
+            service: self.service.clone(),
+            service_tags: self.service_tags.clone(),
+            service_urls: self.service_urls.clone(),
+            sticky_cookie: self.sticky_cookie.clone(),
+            metrics: self.metrics.share(),
+            extractors: self.extractors.clone(),
+            referenced_services: self.referenced_services.clone(),
+            consumers,
+            ..*self
+        }
+    }
+}
+
 /// Path parameters, percent-decoded, in the order of the pattern.
 pub type Params = Vec<(String, String)>;
 

@@ -90,6 +90,11 @@ impl RouteMetrics {
         }))
     }
 
+    /// The same handles.
+    pub(crate) fn share(&self) -> Self {
+        Self(self.0.clone())
+    }
+
     /// Adds the name of the route's service.
     pub fn to_service(self, service: Arc<str>) -> Self {
         Self::of(self.0.route.names.clone(), service)

@@ -3,13 +3,14 @@
 //!
 //! | what changes | what is compiled with it |
 //! | --- | --- |
-//! | a route, a domain, a new service | nothing |
+//! | a route, a domain, a new service, a new or changed consumer | nothing |
 //! | another service | the services that fall back to it, and the routes that use it |
-//! | a consumer | the routes of its namespace with a plugin that authenticates consumers |
-//! | a namespace, module, secret or collection | the services and routes of the namespace |
-//! | a secret of namespace `default`, the global settings | everything |
+//! | a deleted consumer | the routes whose plugins name it |
+//! | a module, secret or collection | the services of the namespace, and its routes with modules or secrets |
+//! | a namespace | its services and routes |
+//! | the global settings, a secret of namespace `default` if a global plugin has secrets | everything |
 
-use super::Kept;
+use super::{Compiler, Kept, secrets};
 use crate::resource::{Key, Kind, State, Stored};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -23,7 +24,9 @@ impl<'a> Changes<'a> {
         let mut keys = BTreeSet::new();
         // The namespaces in which all services and routes are affected, and those in which only some are.
         let (mut whole, mut in_part) = (BTreeSet::new(), BTreeSet::new());
-        let (mut services, mut with_consumers) = (HashSet::new(), HashSet::new());
+        let (mut services, mut deleted_consumers) = (HashSet::new(), HashSet::new());
+        // The namespaces with a changed module, secret or collection.
+        let mut with_values = BTreeSet::new();
         for (key, old) in base.state.differences(state) {
             keys.insert(key);
             let namespace = key.namespace.as_str();
@@ -33,22 +36,30 @@ impl<'a> Changes<'a> {
                     services.insert(Arc::as_ptr(old));
                     in_part.insert(namespace);
                 }
+                (Kind::Consumer, _) if state.get(key).is_some() => {}
                 (Kind::Consumer, _) => {
-                    with_consumers.insert(namespace);
+                    deleted_consumers.insert((namespace, key.name.as_str()));
+                    in_part.insert(namespace);
+                }
+                (Kind::Module | Kind::Secret | Kind::Collection, _) => {
+                    with_values.insert(namespace);
                     in_part.insert(namespace);
                 }
                 _ => drop(whole.insert(namespace)),
             }
         }
+        let all = |kind, namespace| state.of_kind_in(kind, namespace).map(|(key, _)| key);
+        for namespace in whole.union(&with_values) {
+            keys.extend(all(Kind::Service, namespace));
+        }
         for namespace in &whole {
-            for kind in [Kind::Service, Kind::Route] {
-                keys.extend(state.of_kind_in(kind, namespace).map(|(key, _)| key));
-            }
+            keys.extend(all(Kind::Route, namespace));
         }
         let is_changed = |service: &Arc<Stored>| services.contains(&Arc::as_ptr(service));
         for namespace in in_part.difference(&whole) {
             let key_of = |kind, name: &str| state.key(&Key::new(kind, *namespace, name));
-            let has_consumers = with_consumers.contains(namespace);
+            let has_values = with_values.contains(namespace);
+            let is_deleted = |name: &Arc<str>| deleted_consumers.contains(&(*namespace, &**name));
             for (name, service) in base
                 .services
                 .get(*namespace)
@@ -65,7 +76,10 @@ impl<'a> Changes<'a> {
                 .into_iter()
                 .flat_map(|all| all.iter())
             {
-                if has_consumers && route.wants_consumers() || route.services().any(is_changed) {
+                if has_values && route.has_modules_or_secrets()
+                    || route.consumers.iter().any(is_deleted)
+                    || route.services().any(is_changed)
+                {
                     keys.extend(key_of(Kind::Route, name));
                 }
             }
@@ -89,12 +103,14 @@ impl<'a> Changes<'a> {
 
 impl Kept {
     /// Whether a compilation can start from these parts. Otherwise it looks at every resource.
-    pub(super) fn is_base_for(&self, state: &State, generation: u64) -> bool {
+    pub(super) fn is_base_for(&self, state: &State, compiler: &Compiler) -> bool {
+        let mut plugins = compiler.globals.plugins.iter();
+        let has_secrets = plugins.any(|usage| secrets::mentions(&usage.config));
         // Global plugins use these secrets.
         let is_global = |key: &Key| key.kind == Kind::Secret && key.namespace == "default";
         !self.is_mixed
-            && self.generation == generation
-            && !self.state.differences(state).any(|(key, _)| is_global(key))
+            && self.generation == compiler.generation
+            && !(has_secrets && self.state.differences(state).any(|(key, _)| is_global(key)))
     }
 
     /// The parts that remain valid after the changes. Tables, modules, consumers and certificates are left out,

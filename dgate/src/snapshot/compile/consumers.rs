@@ -1,5 +1,6 @@
 //! Compiles the consumers of each namespace into an index of their credentials.
 
+use super::super::consumers::ConsumerVersion;
 use super::{Kept, ProblemKind, Run};
 use crate::resource::{Key, Kind, Spec, Stored};
 use dgate_core::consumer::{Consumer, Consumers};
@@ -32,18 +33,21 @@ impl Run<'_> {
         }
         self.kept.consumers.clone_from(&old.consumers);
         for (namespace, keys) in changed {
-            let known = self.kept.consumers.remove(namespace).unwrap_or_default();
-            if state.of_kind_in(Kind::Consumer, namespace).next().is_none() {
-                continue;
-            }
+            let known = self.kept.consumers.remove(namespace);
+            let known = known
+                .and_then(|known| known.all.clone())
+                .unwrap_or_default();
+            let is_left = state.of_kind_in(Kind::Consumer, namespace).next().is_some();
             let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
             let added = keys.iter().filter_map(|key| consumer_of(state.get(key)?));
-            let index = match known.changed(&names, added.collect()) {
-                Ok(index) => Arc::new(index),
-                Err(_) => self.duplicates(namespace),
-            };
-            self.kept.consumers.insert(namespace.to_owned(), index);
+            let index = is_left.then(|| known.changed(&names, added.collect()));
+            let index = index.map(|index| index.unwrap_or_else(|_| self.duplicates(namespace)));
+            let version = ConsumerVersion::new(index);
+            self.kept.consumers.insert(namespace.to_owned(), version);
         }
+        self.kept.consumers.retain(|namespace, version| {
+            version.all.is_some() || state.get(&Key::namespace(namespace)).is_some()
+        });
         let namespaces: BTreeSet<_> = self.kept.consumers.keys().cloned().collect();
         for namespace in namespaces {
             if let Some((first, _)) = state.of_kind_in(Kind::Consumer, &namespace).next() {
@@ -54,7 +58,7 @@ impl Run<'_> {
 
     /// Reports duplicate credentials at the consumer with the later name, whichever of the two has changed. Returns an
     /// empty index.
-    fn duplicates(&mut self, namespace: &str) -> Arc<Consumers> {
+    fn duplicates(&mut self, namespace: &str) -> Consumers {
         let all = self.state.of_kind_in(Kind::Consumer, namespace);
         let all = Consumers::new(all.filter_map(|(_, stored)| consumer_of(stored)).collect());
         for duplicate in all.err().into_iter().flatten() {
@@ -62,18 +66,17 @@ impl Run<'_> {
             let pointer = format!("/credentials/{}", duplicate.at);
             self.problem(&key, pointer, duplicate.to_string(), ProblemKind::Conflict);
         }
-        Arc::default()
+        Consumers::default()
     }
 
-    /// The consumers of a namespace. `None` if it has none.
-    pub(super) fn consumers_of(&self, namespace: &str) -> Option<Arc<Consumers>> {
-        self.kept.consumers_of(namespace).cloned()
+    pub(super) fn has_consumer(&self, namespace: &str, name: &str) -> bool {
+        (self.state.get(&Key::new(Kind::Consumer, namespace, name))).is_some()
     }
 }
 
 impl Kept {
     /// The consumers of a namespace.
     pub(in crate::snapshot) fn consumers_of(&self, namespace: &str) -> Option<&Arc<Consumers>> {
-        self.consumers.get(namespace)
+        self.consumers.get(namespace)?.all.as_ref()
     }
 }

@@ -21,6 +21,7 @@ mod tables;
 mod unlikely;
 mod versions;
 
+use super::consumers::ConsumerVersion;
 use super::extractors::OfRoute;
 use super::router::Pattern;
 use super::{CompiledRoute, Site, Snapshot, Table};
@@ -28,7 +29,6 @@ use crate::config::{PluginUse, Within};
 use crate::resource::{self, Key, Kind, SharedMap, Spec, State, Stored};
 use certificates::KeptCertificate;
 use changes::Changes;
-use dgate_core::consumer::Consumers;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::layer::BodyLimitLayer;
 use dgate_core::metrics::RouteMetrics;
@@ -142,7 +142,7 @@ pub(super) struct Kept {
     services: HashMap<String, SharedMap<Arc<str>, KeptService>>,
     modules: HashMap<String, KeptModules>,
     pub(super) hookless: Vec<Hookless>,
-    consumers: HashMap<String, Arc<Consumers>>,
+    consumers: HashMap<String, Arc<ConsumerVersion>>,
     certificates: HashMap<Key, KeptCertificate>,
     routes: HashMap<String, Routes>,
     plugins: KeptPlugins,
@@ -252,7 +252,7 @@ impl Compiler {
     ) -> Result<Snapshot, Vec<Problem>> {
         let nothing = Kept::default();
         // A candidate has only a part of the state.
-        let base = old.filter(|old| live.is_none() && old.is_base_for(state, self.generation));
+        let base = old.filter(|old| live.is_none() && old.is_base_for(state, self));
         let base = base.unwrap_or(&nothing);
         let changes = &Changes::since(base, state);
         let mut run = Run {

@@ -40,7 +40,7 @@ impl PluginPaths {
             let mut matching = Matching::of(pattern);
             (matching.hosts, matching.priority) = (new, i32::MAX);
             let stack = route.outer.around(handler.clone());
-            let own = Arc::new(CompiledRoute::new(route.info.clone(), stack));
+            let own = Arc::new(route.with_stack(stack));
             entries.extend(matching.entries(&route.info.name, &own));
         }
         entries

@@ -10,7 +10,6 @@ use super::{Run, secrets};
 use crate::config::PluginUse;
 use crate::resource::pattern::path_regex::has_regex;
 use crate::resource::{self, Key, Kind, SharedMap, Spec, Stored};
-use dgate_core::consumer::Consumers;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::hook::{Handlers, HookSet};
 use dgate_core::layer::BodyLimitLayer;
@@ -38,15 +37,19 @@ pub(super) struct KeptRoute {
     pub(super) route: Arc<CompiledRoute>,
     /// Known only when the plugins exist, so they are not among the inputs.
     referenced: ReferencedServices,
+    /// The consumers that its plugins name.
+    pub(super) consumers: Vec<Arc<str>>,
     /// Its paths, if they are valid and one has a regular expression. Other paths are cheap to parse again.
     pub(super) paths: Option<Arc<[Pattern]>>,
 }
 
 impl KeptRoute {
-    pub(super) fn wants_consumers(&self) -> bool {
-        self.inputs
-            .as_ref()
-            .is_some_and(|inputs| inputs.wants_consumers)
+    /// Whether a change of a module, a secret or a collection can affect it.
+    pub(super) fn has_modules_or_secrets(&self) -> bool {
+        let has_env = matches!(&self.stored.spec, Spec::Route(spec) if !spec.module_env.is_empty());
+        let has = |inputs: &Inputs| !inputs.modules.is_empty() || !inputs.secrets.is_empty();
+        // The TLS key of a referenced service may be a secret.
+        has_env || self.inputs.as_ref().is_none_or(has) || !self.referenced.is_empty()
     }
 
     /// The services that it was compiled with.
@@ -70,9 +73,6 @@ pub(super) struct Inputs {
     pub(super) modules: Vec<Arc<dyn Hooks>>,
     /// The secrets that plugins and TLS keys on the route may refer to. Empty if none refers to any.
     secrets: Vec<Arc<Stored>>,
-    /// The consumers of the namespace, if a plugin of the route needs them.
-    consumers: Option<Arc<Consumers>>,
-    wants_consumers: bool,
 }
 
 impl Inputs {
@@ -106,7 +106,6 @@ impl Inputs {
             && same(&self.fallback, &other.fallback)
             && modules.eq(other.modules.iter().map(address))
             && secrets::same(&self.secrets, &other.secrets)
-            && self.consumers.as_ref().map(Arc::as_ptr) == other.consumers.as_ref().map(Arc::as_ptr)
     }
 }
 
@@ -138,6 +137,7 @@ impl Run<'_> {
                 inputs: None,
                 route: Arc::new(CompiledRoute::placeholder()),
                 referenced: ReferencedServices::new(),
+                consumers: Vec::new(),
                 paths: None,
             });
         let name = match kept.inputs {
@@ -181,16 +181,9 @@ impl Run<'_> {
             service,
             modules,
             secrets: Vec::new(),
-            consumers: None,
-            wants_consumers: false,
         };
-        let wants_consumers = self.wants_consumers(&inputs);
         let inputs = Inputs {
             secrets: self.secrets_in(&inputs),
-            consumers: wants_consumers
-                .then(|| self.consumers_of(&key.namespace))
-                .flatten(),
-            wants_consumers,
             ..inputs
         };
         let same_generation = self.old.filter(|o| o.generation == self.kept.generation);
@@ -198,6 +191,7 @@ impl Run<'_> {
         if let Some(known) = known
             && known.inputs.as_ref().is_some_and(|old| old.same(&inputs))
             && self.are_current(&key.namespace, &known.referenced)
+            && (known.consumers.iter()).all(|name| self.has_consumer(&key.namespace, name))
         {
             self.keep_plugins(&inputs);
             return Some(known.clone());
@@ -212,13 +206,15 @@ impl Run<'_> {
                     .filter_map(|path| Pattern::parse(path).ok())
                     .collect()
             });
-        let (route, referenced) = self.build_route(key, spec, &paths, &inputs, global)?;
+        let (route, referenced, consumers) =
+            self.build_route(key, spec, &paths, &inputs, global)?;
         let is_kept = paths.len() == texts.len() && texts.iter().any(|text| has_regex(text));
         Some(KeptRoute {
             stored: stored.clone(),
             inputs: Some(inputs),
             route,
             referenced,
+            consumers,
             paths: is_kept.then_some(paths),
         })
     }
@@ -289,8 +285,7 @@ impl Run<'_> {
         let declared: Vec<_> = globals.chain(inputs.plugins()).collect();
         for (at, name) in plugins.iter().enumerate() {
             let Some(name) = &name.consumer else { continue };
-            let all = inputs.consumers.as_deref();
-            if all.is_some_and(|all| all.by_name(name).is_some()) {
+            if self.wants_consumers(inputs) && self.has_consumer(&key.namespace, name) {
                 continue;
             }
             let pointer = match at.checked_sub(elsewhere) {
@@ -331,7 +326,7 @@ impl Run<'_> {
         paths: &[Pattern],
         inputs: &Inputs,
         global: &[Plugged],
-    ) -> Option<(Arc<CompiledRoute>, ReferencedServices)> {
+    ) -> Option<(Arc<CompiledRoute>, ReferencedServices, Vec<Arc<str>>)> {
         let mut plugins = global.to_vec();
         let (Spec::Namespace(namespace), ns) = (&inputs.namespace.spec, key.namespace.as_str())
         else {
@@ -370,6 +365,7 @@ impl Run<'_> {
             return None;
         }
         self.check_named_consumers(key, spec, inputs, &plugins);
+        let consumers = plugins.iter().filter_map(|p| p.consumer.clone()).collect();
         let handled = plugins
             .iter()
             .map(|p| &p.hooks)
@@ -427,7 +423,6 @@ impl Run<'_> {
             let upstreams: BTreeMap<String, [Upstream; 2]> = upstreams.collect();
             info.referenced_services = Some(Arc::new(upstreams));
         }
-        info.consumers.clone_from(&inputs.consumers);
         info.namespace_tags.clone_from(&namespace.tags);
         info.tags.clone_from(&spec.tags);
         info.paths = spec.effective_paths().into_owned();
@@ -498,6 +493,7 @@ impl Run<'_> {
         ));
         let route = CompiledRoute {
             parts,
+            latest: self.wants_consumers(inputs).then(Arc::default),
             max_body: spec.max_body.map(|s| s.bytes()),
             first,
             outer,
@@ -507,6 +503,6 @@ impl Run<'_> {
             }),
             ..CompiledRoute::new(Arc::new(info), pipeline)
         };
-        Some((route.with(spec.trailing_slash), referenced))
+        Some((route.with(spec.trailing_slash), referenced, consumers))
     }
 }

@@ -77,8 +77,10 @@ impl Run<'_> {
         let before = known.and(self.old).and_then(|o| o.routes.get(namespace));
         let mut changed = before.unwrap_or(&nothing).differences(&routes, is_same);
         let hooks = |p: &Plugged| Arc::as_ptr(&p.hooks).cast::<()>();
+        let consumers = self.kept.consumers.get(namespace).cloned();
         if let Some(known) = known
             && changed.is_empty()
+            && known.consumers.as_ref().map(Arc::as_ptr) == consumers.as_ref().map(Arc::as_ptr)
             && known.first.iter().map(hooks).eq(first.iter().map(hooks))
             && known.outer.is_same(&outer)
         {
@@ -137,6 +139,7 @@ impl Run<'_> {
                         own: own.iter().map(|(_, route)| route.clone()).collect(),
                         first,
                         outer,
+                        consumers,
                     }),
                 );
             }

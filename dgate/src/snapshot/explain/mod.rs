@@ -86,7 +86,7 @@ impl Snapshot {
                 if let Some(shown) = &mut report.route {
                     shown.params.extend(params.iter().cloned());
                 }
-                inquiry.ctx.set_route(route.info.clone(), params);
+                inquiry.ctx.set_route(site.info_of(&route), params);
                 let stack = Stack::of(kept, inquiry.registry, site.namespace(), Some(&*route));
                 return self.explain_stack(site, &route, &stack, inquiry, &req, report);
             }

@@ -133,7 +133,7 @@ fn forked(
     CompiledRoute {
         max_body: Some(larger),
         first: live.first.clone(),
-        ..CompiledRoute::new(live.info.clone(), pipeline)
+        ..live.with_stack(pipeline)
     }
 }
 
@@ -149,7 +149,7 @@ impl Answer for Fork {
             let choice = split.choose(&ctx, &req);
             if choice.version == Version::Candidate {
                 branch = &self.candidate;
-                ctx.replace_route(branch.route.info.clone(), params);
+                ctx.replace_route(split.candidate.info_of(&branch.route), params);
             }
             let routes = [Some(&self.live.route), Some(&self.candidate.route)];
             split.observe(&ctx, &mut req, choice, routes);

@@ -119,7 +119,7 @@ impl Destination for Pair {
         let error = match site.resolve(ctx, req) {
             Ok(Resolved::Route(route, params)) => {
                 self.params = params.iter().map(|(_, value)| value.clone()).collect();
-                ctx.set_route(route.info.clone(), params);
+                ctx.set_route(site.info_of(&route), params);
                 return Ok(route.pipeline.clone());
             }
             Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),

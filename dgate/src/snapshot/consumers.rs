@@ -1,0 +1,126 @@
+//! Gives routes the consumers of their snapshot, so that a change of a consumer compiles no route.
+//!
+//! Plugins find the consumers in the [`RouteInfo`] of a request. A route is compiled without them. Its first request
+//! after a change creates a copy of the `RouteInfo` with the new consumers, and later requests share that copy.
+
+use arc_swap::ArcSwapOption;
+use dgate_core::consumer::Consumers;
+use dgate_core::exchange::RouteInfo;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+/// A route's [`RouteInfo`] for the newest version that a request has used, with the number of that version.
+pub(super) type LatestInfo = ArcSwapOption<(u64, Arc<RouteInfo>)>;
+
+/// The consumers of a namespace, from one change of them to the next.
+pub(super) struct ConsumerVersion {
+    /// Later versions have higher numbers.
+    number: u64,
+    /// `None` after the last one was deleted.
+    pub(super) all: Option<Arc<Consumers>>,
+    /// The routes that got a copy. They lose it with this version, or each idle route would keep an old index.
+    users: Mutex<Vec<Weak<LatestInfo>>>,
+}
+
+impl ConsumerVersion {
+    pub(super) fn new(all: Option<Consumers>) -> Arc<Self> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Arc::new(Self {
+            number: NEXT.fetch_add(1, Relaxed),
+            all: all.map(Arc::new),
+            users: Mutex::default(),
+        })
+    }
+
+    /// `info` with these consumers.
+    pub(super) fn added_to(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
+        match latest.load().as_deref() {
+            Some((number, copy)) if *number == self.number => copy.clone(),
+            _ => self.copy(info, latest),
+        }
+    }
+
+    #[cold]
+    fn copy(&self, info: &RouteInfo, latest: &Arc<LatestInfo>) -> Arc<RouteInfo> {
+        let copy = Arc::new(info.with_consumers(self.all.clone()));
+        let own = Some(Arc::new((self.number, copy.clone())));
+        let stays = |known: &(u64, _)| known.0 >= self.number;
+        let before = latest.rcu(|known| match known.as_deref().is_some_and(stays) {
+            true => known.clone(),
+            false => own.clone(),
+        });
+        match before.as_deref() {
+            // Concurrent requests must get the same copy, because the cache identifies a route by its address.
+            Some((number, first)) if *number == self.number => return first.clone(),
+            Some(newer) if stays(newer) => {}
+            _ => self.remember(latest),
+        }
+        copy
+    }
+
+    fn remember(&self, latest: &Arc<LatestInfo>) {
+        let mut users = self.users.lock();
+        if users.len() == users.capacity() {
+            users.retain(|user| user.strong_count() > 0);
+            let kept = users.len();
+            users.reserve(kept);
+        }
+        users.push(Arc::downgrade(latest));
+    }
+}
+
+impl Drop for ConsumerVersion {
+    fn drop(&mut self) {
+        for latest in self.users.get_mut().iter().filter_map(Weak::upgrade) {
+            let known = latest.load_full();
+            if known.as_deref().is_some_and(|known| known.0 == self.number) {
+                latest.compare_and_swap(&known, None);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn versions() -> [Arc<ConsumerVersion>; 2] {
+        [(); 2].map(|()| ConsumerVersion::new(Some(Consumers::default())))
+    }
+
+    #[test]
+    fn a_route_keeps_a_copy_as_long_as_its_version_exists() {
+        let [old, new] = versions();
+        let (info, idle, busy) = (RouteInfo::default(), Arc::default(), Arc::default());
+        let index = Arc::downgrade(old.all.as_ref().unwrap());
+        let first = Arc::downgrade(&old.added_to(&info, &idle));
+        assert_eq!(first.as_ptr(), Arc::as_ptr(&old.added_to(&info, &idle)));
+        old.added_to(&info, &busy);
+        let copy = new.added_to(&info, &busy);
+        drop(old);
+        assert_eq!(index.strong_count(), 0);
+        assert!(Arc::ptr_eq(&copy, &new.added_to(&info, &busy)));
+    }
+
+    #[test]
+    fn each_version_gets_its_consumers_and_the_newer_one_keeps_its_copy() {
+        let [old, new] = versions();
+        let (info, latest) = (RouteInfo::default(), Arc::default());
+        let copy = new.added_to(&info, &latest);
+        for version in [&old, &new, &old] {
+            let given = version.added_to(&info, &latest).consumers.clone();
+            assert!(Arc::ptr_eq(&given.unwrap(), version.all.as_ref().unwrap()));
+        }
+        assert!(Arc::ptr_eq(&copy, &new.added_to(&info, &latest)));
+    }
+
+    #[test]
+    fn a_version_forgets_deleted_routes() {
+        let version = ConsumerVersion::new(None);
+        for _ in 0..1000 {
+            version.added_to(&RouteInfo::default(), &Arc::default());
+        }
+        assert!(version.users.lock().len() < 10);
+    }
+}
