@@ -1,0 +1,68 @@
+// Hooks see the current data of their own request. Each test names a report about another proxy.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { echoHeaders, finish, proxyTo, range, serve, upstream } from "./traffic.js";
+
+// https://github.com/apache/apisix/issues/7672
+test("hooks see no headers or state of earlier and concurrent requests", async (t) => {
+  const waiting = [];
+  const app = await upstream(t, "http", (req, res) => {
+    // All requests of a round are between their two hooks, and continue in reverse order.
+    if (waiting.unshift(() => echoHeaders(req, res)) === 12) for (const respond of waiting.splice(0)) respond();
+  });
+  const witness = `export function requestModifier({ request, state }) {
+    if (request.headers.has("x-tag")) state.tag = request.headers.get("x-tag");
+  }
+  export function responseModifier({ request, response, state }) {
+    if (state.tag) response.headers.append("x-state", state.tag);
+    if (request.headers.has("x-tag")) response.headers.append("x-tag", request.headers.get("x-tag"));
+  }`;
+  const { h1, h2 } = await proxyTo(t, app, { witness });
+  for (const [round, client] of [h1, h1, h1, h2, h2, h2].entries()) {
+    const check = async (n) => {
+      const tag = (n + round) % 3 ? `${round}-${"x".repeat(n)}` : undefined;
+      const { headers, body } = await finish(client("GET", "/", tag && { "x-tag": tag }));
+      assert.deepEqual([JSON.parse(body)["x-tag"], headers["x-tag"], headers["x-state"]], [tag, tag, tag]);
+    };
+    await Promise.all(range(12).map(check));
+  }
+});
+
+// https://github.com/apache/apisix/issues/11325
+test("a header that was read and then changed has its new value everywhere", async (t) => {
+  const changing = (change) => `export function requestModifier({ request: { headers } }) {
+    const before = headers.get("x-tag");
+    headers.${change};
+    headers.append("x-trail", before + ">" + headers.get("X-Tag"));
+  }`;
+  const { h1, h2 } = await proxyTo(t, await upstream(t, "http", echoHeaders), {
+    first: changing(`set("X-TAG", "b")`),
+    second: changing(`delete("x-tag")`),
+    third: changing(`append("x-tag", "c")`),
+  });
+  for (const client of [h1, h1, h2, h2]) {
+    const seen = JSON.parse((await finish(client("GET", "/", { "x-tag": "a" }))).body);
+    assert.deepEqual([seen["x-tag"], seen["x-trail"]], ["c", "a>b, b>null, null>c"]);
+  }
+});
+
+// https://github.com/cloudflare/workerd/issues/3137
+test("a module can reuse its buffer after a write to an identity stream", async (t) => {
+  const source = `export function requestHandler(ctx) {
+    const { readable, writable } = new IdentityTransformStream();
+    async function produce(writer, bytes) {
+      for (let n = 0; n < 20; n++) await writer.write(bytes.fill(n));
+      bytes.fill(255);
+      await writer.close();
+    }
+    ctx.waitUntil(produce(writable.getWriter(), new Uint8Array(5000)));
+    return new Response(readable);
+  }`;
+  const { h1, h2 } = await serve(t, {
+    modules: [{ name: "producer", source }],
+    routes: [{ name: "all", paths: ["/**"], modules: ["producer"] }],
+  });
+  const expected = Buffer.concat(range(20).map((n) => Buffer.alloc(5000, n)));
+  for (const client of [h1, h2]) assert.ok((await finish(client("GET", "/"))).body.equals(expected), client.name);
+});
