@@ -163,7 +163,22 @@ pub(super) struct Table<T> {
 
 struct Rows<T> {
     all: RwLock<HashMap<String, Row<T>>>,
+    /// What `get` returns instead of the row, while a [`Hold`] exists.
+    held: RwLock<HashMap<String, Option<Arc<T>>>>,
     version: AtomicU64,
+}
+
+/// Hides the changes of a record until it is dropped.
+struct Hold<'a, T> {
+    rows: &'a Rows<T>,
+    id: &'a str,
+}
+
+impl<T> Drop for Hold<'_, T> {
+    fn drop(&mut self) {
+        self.rows.held.write().remove(self.id);
+        self.rows.version.fetch_add(1, SeqCst);
+    }
 }
 
 struct Row<T> {
@@ -179,6 +194,29 @@ impl<T> Row<T> {
 }
 
 impl<T: DeserializeOwned> Rows<T> {
+    fn new() -> Self {
+        Self {
+            all: RwLock::default(),
+            held: RwLock::default(),
+            version: AtomicU64::new(0),
+        }
+    }
+
+    fn get(&self, id: &str) -> Option<Arc<T>> {
+        // The lock stays, so that no hold begins between the two reads.
+        let held = self.held.read();
+        match held.get(id) {
+            Some(previous) => previous.clone(),
+            None => self.all.read().get(id)?.living(),
+        }
+    }
+
+    fn hold<'a>(&'a self, id: &'a str) -> Hold<'a, T> {
+        let previous = self.get(id);
+        self.held.write().insert(id.to_owned(), previous);
+        Hold { rows: self, id }
+    }
+
     fn take(&self, event: &RecordEvent) {
         // An unreadable record counts as missing, so it is replaced.
         let row = |record: &Record| {
@@ -212,10 +250,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         ledger: &Arc<Ledger>,
         changed: &Arc<Notify>,
     ) -> Result<Self, BoxError> {
-        let rows = Arc::new(Rows {
-            all: RwLock::default(),
-            version: AtomicU64::new(0),
-        });
+        let rows = Arc::new(Rows::new());
         let (written, changed) = (rows.clone(), changed.clone());
         let watcher: Arc<RecordWatcher> = Arc::new(move |event| {
             written.take(event);
@@ -236,7 +271,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<T>> {
-        self.rows.all.read().get(id)?.living()
+        self.rows.get(id)
     }
 
     pub(super) fn find(&self, is_it: impl Fn(&T) -> bool) -> Option<Arc<T>> {
@@ -258,6 +293,18 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
         tokio::task::spawn_blocking(move || store.put(collection, record)).await?
     }
 
+    /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write has ended. The ledger announces a
+    /// record before it is durable. An id may have one such write at a time.
+    pub(super) async fn put_then_show(
+        &self,
+        id: &str,
+        value: &T,
+        expires_at: Option<OffsetDateTime>,
+    ) -> Result<(), BoxError> {
+        let _hold = self.rows.hold(id);
+        self.put(id, value, expires_at).await
+    }
+
     pub(super) async fn delete(&self, id: &str) -> Result<(), BoxError> {
         if self.get(id).is_none() {
             return Ok(());
@@ -268,5 +315,28 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
             id.to_owned(),
         );
         tokio::task::spawn_blocking(move || store.delete(collection, &id)).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_held_record_appears_with_a_new_version_when_the_hold_ends() {
+        let rows = Rows::<u8>::new();
+        for (previous, new) in [(None, 1_u8), (Some(1), 2)] {
+            let hold = rows.hold("a");
+            rows.take(&RecordEvent::Put(Record::new(
+                "a",
+                serde_json::json!(new),
+                None,
+            )));
+            assert_eq!(rows.get("a").as_deref().copied(), previous);
+            let version = rows.version.load(SeqCst);
+            drop(hold);
+            assert_eq!(rows.get("a").as_deref().copied(), Some(new));
+            assert!(rows.version.load(SeqCst) > version);
+        }
     }
 }

@@ -262,10 +262,12 @@ async fn store(
     certificate: &Certificate,
 ) -> Result<(), dgate_core::BoxError> {
     let facts = certificate.facts().ok_or("the certificate is invalid")?;
+    // Clients must not get a certificate that a crash could still lose.
     acme.records
         .certificates
-        .put(name, certificate, facts.not_after.checked_add(KEPT))
+        .put_then_show(name, certificate, facts.not_after.checked_add(KEPT))
         .await?;
+    acme.records.changed.notify_one();
     let (issuer, not_after) = (&facts.issuer, rfc3339(facts.not_after));
     match certificate.is_local() {
         true => tracing::info!(name, not_after, "made a local certificate"),

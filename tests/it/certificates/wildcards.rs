@@ -60,10 +60,6 @@ async fn the_status_says_what_is_wrong_with_the_hook() {
         409
     );
     let own = world.served("www.shop.test").await;
-    // A kill could come before the new certificate is on the disk.
-    let process = world.process.as_mut().unwrap();
-    process.signal("TERM");
-    assert_eq!(process.wait(DEADLINE), Some(0));
 
     let _hook = program(
         &mut world,
