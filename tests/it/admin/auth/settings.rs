@@ -1,0 +1,180 @@
+//! `admin.auth` in the configuration: errors, hidden secrets and reloads.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use dgate::config::{ConfigError, Environment, Node, check};
+use dgate_tests::gateway::call;
+use dgate_tests::process::{Place, Process};
+use serde_json::{Value, json};
+
+use super::{KEY, SECRET};
+
+#[test]
+fn reports_configuration_errors_with_positions_and_without_secrets() {
+    for (auth, pointer, says) in [
+        (
+            json!({"type": "bsic"}),
+            "/admin/auth/type",
+            "did you mean `basic`",
+        ),
+        (
+            json!({"type": "basic", "users": []}),
+            "/admin/auth/users",
+            "",
+        ),
+        (
+            json!({"type": "basic", "user": []}),
+            "/admin/auth/user",
+            "did you mean `users`",
+        ),
+        (
+            json!({"type": "basic", "users": [{"username": "a", "password_hash": "hunter2"}]}),
+            "/admin/auth/users/0/password_hash",
+            "argon2id",
+        ),
+        (
+            json!({"type": "key", "keys": [{"name": "a", "key": "hunter2"}]}),
+            "/admin/auth/keys/0/key",
+            "16 characters",
+        ),
+        (
+            json!({"type": "key", "keys": [{"nme": "a", "key": KEY}]}),
+            "/admin/auth/keys/0/nme",
+            "did you mean `name`",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "none", "secret": SECRET}),
+            "/admin/auth/algorithm",
+            "HS256",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "HS256", "secret": "hunter2"}),
+            "/admin/auth/secret",
+            "32",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audienc": "x"}),
+            "/admin/auth/audienc",
+            "did you mean `audience`",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "RS256"}),
+            "/admin/auth",
+            "public_key",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "RS256", "secret": SECRET}),
+            "/admin/auth/secret",
+            "public_key",
+        ),
+        (
+            json!({"type": "jwt", "algorithm": "RS256", "public_key": "-----BEGIN ", "jwks_url": "http://a"}),
+            "/admin/auth/jwks_url",
+            "only one",
+        ),
+    ] {
+        let config = json!({"version": 1, "admin": {"auth": auth}});
+        let found = check(
+            Path::new("f"),
+            Node::from_json(&config),
+            &Environment::default(),
+        );
+        let Err(ConfigError::Invalid { problems, .. }) = found else {
+            panic!("{auth} is taken");
+        };
+        let at = problems.iter().find(|p| p.diagnostic.pointer == pointer);
+        let detail = &at
+            .unwrap_or_else(|| panic!("{auth} {problems:?}"))
+            .diagnostic
+            .detail;
+        assert!(detail.contains(says), "{auth} {detail}");
+        assert!(
+            !detail.contains("hunter2") && !detail.contains(SECRET),
+            "{detail}"
+        );
+    }
+}
+
+#[test]
+fn check_and_serve_reject_invalid_public_keys() {
+    let pem = "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----";
+    let config = json!({
+        "version": 1,
+        "admin": {"auth": {"type": "jwt", "algorithm": "RS256", "public_key": pem}},
+    });
+    let place = Place::new().file("dgate.json", &config.to_string());
+    for command in [&["serve"][..], &["check", "dgate.json"]] {
+        let done = place.run(command);
+        assert_eq!(done.code, Some(78), "{done:?}");
+        assert!(
+            done.stderr.contains("dgate.json:1:") && done.stderr.contains("RSA public key"),
+            "{}",
+            done.stderr
+        );
+    }
+}
+
+#[test]
+fn configurations_hide_their_secrets() {
+    let config = json!({"version": 1, "admin": {"auth": {"type": "key", "keys": [{"name": "a", "key": KEY}]}}});
+    let config = dgate::config::Config::from_node(&Node::from_json(&config)).unwrap();
+    let shown = format!("{config:?}{}", serde_json::to_string(&config).unwrap());
+    assert!(
+        !shown.contains(KEY) && shown.contains("[redacted]"),
+        "{shown}"
+    );
+}
+
+#[tokio::test]
+async fn reload_changes_authentication_and_ignores_invalid_files() {
+    let auth = |key: &str| json!({"admin": {"auth": {"type": "key", "keys": [{"name": "ci", "key": key}]}}});
+    let process = Process::start(auth(KEY));
+    let admin = process.admin_addr();
+    let status = async |key: &str| {
+        let headers = [("X-DGate-Key", key)];
+        call(admin, "GET", "/api/v1/namespace", &headers, None)
+            .await
+            .status
+    };
+    assert_eq!(status(KEY).await, 200);
+    process.reload(auth("too-short"));
+    process.wait_for_line("the old configuration stays active");
+    assert_eq!(status(KEY).await, 200);
+    process.reload(auth("another-key-1234567890"));
+    process.wait_for_line("configuration file reloaded");
+    assert_eq!(
+        (status(KEY).await, status("another-key-1234567890").await),
+        (401, 200)
+    );
+    assert!(!process.output().contains("another-key"));
+}
+
+#[tokio::test]
+async fn reload_keeps_authentication_on_public_addresses() {
+    let config = |listen: &str, auth: Value| {
+        json!({
+            "version": 1,
+            "log": {"format": "json"},
+            "proxy": {"listen": "127.0.0.1:0"},
+            "admin": {"listen": listen, "auth": auth},
+        })
+        .to_string()
+    };
+    let key = json!({"type": "key", "keys": [{"name": "ci", "key": KEY}]});
+    let place = Place::new().file("dgate.json", &config("0.0.0.0:0", key));
+    let process = place.serve(&[]);
+    let admin = SocketAddr::from(([127, 0, 0, 1], process.admin_addr().port()));
+    let ask = async || {
+        call(admin, "GET", "/api/v1/namespace", &[], None)
+            .await
+            .status
+    };
+    assert_eq!(ask().await, 401);
+    // The file is valid, but the listener does not change until a restart.
+    let open = config("127.0.0.1:0", json!({"type": "none"}));
+    process.place().write("dgate.json", &open);
+    process.signal("HUP");
+    process.wait_for_line("need authentication");
+    assert_eq!(ask().await, 401);
+}

@@ -1,0 +1,65 @@
+//! The Admin API over TLS.
+
+use std::net::SocketAddr;
+
+use dgate_tests::process::Place;
+use rcgen::KeyPair;
+use serde_json::json;
+
+#[test]
+fn accepts_only_https_with_tls() {
+    let key = KeyPair::generate().unwrap();
+    let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let cert = params.self_signed(&key).unwrap().pem();
+    let config = json!({
+        "version": 1,
+        "log": {"format": "json"},
+        "proxy": {"listen": "127.0.0.1:0"},
+        "admin": {"listen": "127.0.0.1:0", "tls": {"cert_file": "c.pem", "key_file": "k.pem"}},
+    });
+    let process = Place::new()
+        .file("c.pem", &cert)
+        .file("k.pem", &key.serialize_pem())
+        .file("dgate.json", &config.to_string())
+        .serve(&[]);
+    let admin = process.admin_addr();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(async {
+        // A client that does not start its handshake does not block others.
+        let _slow = tokio::net::TcpStream::connect(admin).await.unwrap();
+        let (status, text) = https(admin, &cert).await;
+        assert_eq!((status, text.as_str()), (200, "ok\n"));
+    });
+}
+
+/// Sends `GET /healthz` over TLS and trusts this certificate.
+async fn https(admin: SocketAddr, cert: &str) -> (u16, String) {
+    use std::sync::Arc;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_rustls::rustls::pki_types::pem::PemObject;
+    use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+    let mut roots = RootCertStore::empty();
+    roots
+        .add(CertificateDer::from_pem_slice(cert.as_bytes()).unwrap())
+        .unwrap();
+    let provider = Arc::new(crypto::aws_lc_rs::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let stream = tokio::net::TcpStream::connect(admin).await.unwrap();
+    let name = ServerName::try_from("localhost").unwrap();
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let mut stream = connector.connect(name, stream).await.unwrap();
+    stream
+        .write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .await
+        .unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.unwrap();
+    let status = text[9..12].parse().unwrap();
+    let (_, body) = text.split_once("\r\n\r\n").unwrap();
+    (status, body.to_owned())
+}

@@ -1,0 +1,153 @@
+//! JSON Web Tokens: signatures, claims, and the keys of an issuer.
+
+use base64::Engine as _;
+use dgate_tests::upstream::TestUpstream;
+use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
+use rcgen::KeyPair;
+use serde_json::{Value, json};
+
+use super::{Open, SECRET, in_seconds, token};
+use crate::admin::problem;
+
+#[tokio::test]
+async fn validates_signature_time_and_claims_of_tokens() {
+    let config = json!({"type": "jwt", "algorithm": "HS256", "secret": SECRET, "audience": "dgate", "issuer": "us"});
+    let open = Open::by(config).await;
+    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let good = json!({"aud": "dgate", "iss": "us"});
+    let sign = |more: Value| {
+        let mut claims = good.clone();
+        let more = more.as_object().unwrap().clone();
+        claims.as_object_mut().unwrap().extend(more);
+        token(Algorithm::HS256, None, &key, claims)
+    };
+    assert_eq!(open.bearer(&sign(json!({}))).await, 200);
+    assert_eq!(
+        open.bearer(&sign(json!({"aud": ["x", "dgate"]}))).await,
+        200
+    );
+    for wrong in [
+        json!({"exp": in_seconds(-3600)}),
+        json!({"exp": null}),
+        json!({"nbf": in_seconds(3600)}),
+        json!({"aud": "other"}),
+        json!({"aud": null}),
+        json!({"iss": "them"}),
+        json!({"iss": null}),
+    ] {
+        assert_eq!(open.bearer(&sign(wrong.clone())).await, 401, "{wrong}");
+    }
+    let other = EncodingKey::from_secret(b"another-secret-of-at-least-32-bytes!");
+    let forged = token(Algorithm::HS256, None, &other, good.clone());
+    assert_eq!(open.bearer(&forged).await, 401);
+    // Critical header parameters (RFC 7515 section 4.1.11).
+    for critical in [vec![], vec!["exp".to_owned()]] {
+        let mut header = Header::new(Algorithm::HS256);
+        header.crit = Some(critical);
+        let claims = json!({"sub": "ops", "exp": in_seconds(60), "aud": "dgate", "iss": "us"});
+        let critical = encode(&header, &claims, &key).unwrap();
+        assert_eq!(open.bearer(&critical).await, 401, "{header:?}");
+    }
+    let stronger = token(Algorithm::HS512, None, &key, good.clone());
+    assert_eq!(open.bearer(&stronger).await, 401);
+    let unsigned = sign(json!({}));
+    let (_, payload) = unsigned.split_once('.').unwrap();
+    let (payload, _) = payload.split_once('.').unwrap();
+    let none = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
+    for none in [
+        format!("{none}.{payload}."),
+        format!("{none}.{payload}"),
+        "a.b.c".to_owned(),
+    ] {
+        assert_eq!(open.bearer(&none).await, 401, "{none}");
+    }
+}
+
+#[tokio::test]
+async fn does_not_use_public_keys_as_shared_secrets() {
+    let pair = KeyPair::generate().unwrap();
+    let pem = pair.public_key_pem();
+    let open =
+        Open::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem.clone()})).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    assert_eq!(
+        open.bearer(&token(Algorithm::ES256, None, &key, json!({})))
+            .await,
+        200
+    );
+    let confused = EncodingKey::from_secret(pem.as_bytes());
+    let confused = token(Algorithm::HS256, None, &confused, json!({}));
+    assert_eq!(open.bearer(&confused).await, 401);
+}
+
+#[tokio::test]
+async fn the_public_key_can_be_a_certificate() {
+    let pair = KeyPair::generate().unwrap();
+    let params = rcgen::CertificateParams::new(["issuer.test".to_owned()]).unwrap();
+    let pem = params.self_signed(&pair).unwrap().pem();
+    let open = Open::by(json!({"type": "jwt", "algorithm": "ES256", "public_key": pem})).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    let token = token(Algorithm::ES256, None, &key, json!({}));
+    assert_eq!(open.bearer(&token).await, 200);
+}
+
+#[tokio::test]
+async fn a_secret_of_32_bytes_is_valid_for_every_algorithm() {
+    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    for (name, algorithm) in [("HS384", Algorithm::HS384), ("HS512", Algorithm::HS512)] {
+        let config = json!({"type": "jwt", "algorithm": name, "secret": SECRET});
+        let open = Open::by(config).await;
+        let token = token(algorithm, None, &key, json!({}));
+        assert_eq!(open.bearer(&token).await, 200, "{name}");
+    }
+}
+
+/// An issuer that publishes one key.
+fn issuer(kid: &str, pair: &KeyPair) -> TestUpstream {
+    let public = DecodingKey::from_ec_pem(pair.public_key_pem().as_bytes()).unwrap();
+    let mut jwk = Jwk::from_decoding_key(&public, Some(Algorithm::ES256)).unwrap();
+    jwk.common.key_id = Some(kid.to_owned());
+    jwk.common.key_algorithm = Some(KeyAlgorithm::ES256);
+    let set = serde_json::to_string(&JwkSet { keys: vec![jwk] }).unwrap();
+    TestUpstream::with(move |_| {
+        let set = set.clone();
+        async move { http::Response::new(axum_core::body::Body::from(set)) }
+    })
+}
+
+#[tokio::test]
+async fn fetches_keys_of_an_issuer_but_not_for_every_unknown_token() {
+    let pair = KeyPair::generate().unwrap();
+    let issuer = issuer("k1", &pair);
+    let url = format!("{}/.well-known/jwks.json?v=1", issuer.url());
+    let open = Open::by(json!({"type": "jwt", "algorithm": "ES256", "jwks_url": url})).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    let sign = |kid| token(Algorithm::ES256, kid, &key, json!({}));
+    assert_eq!(open.bearer(&sign(Some("k1"))).await, 200);
+    assert_eq!(open.bearer(&sign(None)).await, 200);
+    for _ in 0..5 {
+        assert_eq!(open.bearer(&sign(Some("k2"))).await, 401);
+    }
+    let asked = issuer.requests();
+    assert_eq!(asked.len(), 1);
+    assert_eq!(asked[0].path(), "/.well-known/jwks.json?v=1");
+    // Otherwise, an issuer could compress its keys.
+    assert_eq!(asked[0].header("accept-encoding"), Some("identity"));
+}
+
+#[tokio::test]
+async fn responds_with_503_without_the_keys_of_the_issuer() {
+    let pair = KeyPair::generate().unwrap();
+    let config =
+        json!({"type": "jwt", "algorithm": "ES256", "jwks_url": "http://127.0.0.1:9/keys"});
+    let open = Open::by(config).await;
+    let key = EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()).unwrap();
+    let value = format!(
+        "Bearer {}",
+        token(Algorithm::ES256, Some("k"), &key, json!({}))
+    );
+    let refused = open.get(&[("Authorization", &value)]).await;
+    problem(&refused, 503, "auth_unavailable");
+    assert!(refused.header("retry-after").is_some());
+}

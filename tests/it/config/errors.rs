@@ -1,0 +1,202 @@
+//! Invalid configurations: messages, positions and exit codes.
+
+use dgate_tests::gateway::proxy_to;
+use dgate_tests::process::Place;
+
+use super::LISTEN;
+
+#[test]
+fn invalid_configurations_end_with_78_and_all_errors() {
+    let text = "version: 1\nproxy:\n  listne: []\nadmin:\n  alow: []\nlog: { lvl: info }\n";
+    let place = Place::new()
+        .file("dgate.yaml", text)
+        .variable("DGATE_PROXY__LIMITS__MAX_HEADERS", "many");
+    for args in [
+        &["serve"][..],
+        &["serve", "-c", "dgate.yaml"],
+        &["check", "dgate.yaml"],
+    ] {
+        let done = place.run(args);
+        assert_eq!(
+            (done.code, done.stdout.as_str()),
+            (Some(78), ""),
+            "{done:?}"
+        );
+        for part in [
+            "dgate.yaml:3:3: ",
+            "dgate.yaml:5:3: ",
+            "dgate.yaml:6:8: ",
+            "`listen`",
+            "`allow`",
+        ] {
+            assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+        }
+        // Variables are not part of a file, so only `serve` reads them.
+        assert_eq!(
+            done.stderr.contains("DGATE_PROXY__LIMITS__MAX_HEADERS: "),
+            args[0] == "serve"
+        );
+    }
+}
+
+#[test]
+fn reports_the_first_hundred_errors() {
+    let unknown: String = (0..300).map(|n| format!("field_{n}: 1\n")).collect();
+    let long = format!("log: {{ level: {} }}\n", "x".repeat(5000));
+    let place = Place::new().file("dgate.yaml", &format!("version: 1\n{long}{unknown}"));
+    for args in [&["serve"][..], &["check", "dgate.yaml"]] {
+        let done = place.run(args);
+        assert_eq!(done.code, Some(78), "{done:?}");
+        let told = done.stderr.matches("unknown field").count();
+        assert_eq!(told, 99, "{done:?}");
+        assert!(done.stderr.contains("and 201 more errors"), "{done:?}");
+        assert!(!done.stderr.contains(&"x".repeat(1000)), "{done:?}");
+    }
+}
+
+#[test]
+fn invalid_resources_end_with_78_and_their_positions() {
+    let text = format!(
+        "{LISTEN}resources:\n  namespaces: [{{ name: default }}]\n  services:\n    - {{ name: s, urls: ['ftp://x'] }}\n  routes:\n    \
+         - name: r\n      paths: [/x]\n      service: ghost\n"
+    );
+    let place = Place::new().file("dgate.yaml", &text);
+    let done = place.run(&["serve"]);
+    assert_eq!(done.code, Some(78), "{done:?}");
+    for part in ["dgate.yaml:8:", "ftp", "dgate.yaml:12:", "ghost"] {
+        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+    }
+}
+
+#[test]
+fn rejects_incomplete_certificates_and_limits_of_zero() {
+    let place = Place::new()
+        .file(
+            "tls.yaml",
+            "version: 1\nproxy:\n  tls: { listen: '127.0.0.1:1', cert_file: a.crt }\n",
+        )
+        .file(
+            "zero.yaml",
+            "version: 1\nproxy:\n  limits:\n    max_connections: 0\n",
+        );
+    for (file, at, what) in [
+        ("tls.yaml", "tls.yaml:3:", "key_file"),
+        ("zero.yaml", "zero.yaml:4:", "max_connections"),
+    ] {
+        let done = place.run(&["check", file]);
+        assert_eq!(
+            (done.code, done.stdout.as_str()),
+            (Some(78), ""),
+            "{done:?}"
+        );
+        let line = done.stderr.lines().find_map(|l| l.split_once(at));
+        let column = line.and_then(|(_, rest)| rest.split_once(": "));
+        assert!(
+            column.is_some_and(
+                |(column, detail)| column.parse::<u32>().is_ok() && detail.contains(what)
+            ),
+            "{done:?}"
+        );
+    }
+}
+
+#[test]
+fn check_accepts_files_and_bundles_and_reports_their_errors() {
+    let bundle = "services:\n  - name: s\n    urls: [http://a]\nroutes:\n  - name: r\n    paths: [/x]\n    service: ghost\n";
+    let place = Place::new()
+        .file("ok.yaml", LISTEN)
+        .file(
+            "ok.json",
+            r#"{"version": 1, "proxy": {"listen": ["127.0.0.1:1"]}}"#,
+        )
+        .file(
+            "ok.toml",
+            "version = 1\n[proxy]\nlisten = [\"127.0.0.1:1\"]\n",
+        )
+        .file("bundle.yaml", &proxy_to("http://a").to_string())
+        .file("mixed.yaml", "version: 1\nservices: []\nroutes: []\n")
+        .file("bad.json", "{\n  \"version\": 1,\n  \"proxi\": {}\n}")
+        .file("bad.toml", "version = 1\n\n[proxi]\nlisten = []\n")
+        .file(
+            "syntax.yaml",
+            "version: 1\nproxy:\n  listen: [1, 2\nadmin: {}\n",
+        )
+        .file(
+            "ghost.yaml",
+            &format!("namespaces: [{{ name: default }}]\n{bundle}"),
+        );
+    let done = place.run(&["check", "ok.yaml", "ok.json", "ok.toml", "bundle.yaml"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let bundle = "bundle.yaml: ok (a bundle, for dgate apply)\n";
+    assert!(done.stderr.ends_with(bundle), "{done:?}");
+    let done = place.run(&[
+        "check",
+        "ok.yaml",
+        "bad.json",
+        "bad.toml",
+        "syntax.yaml",
+        "ghost.yaml",
+        "mixed.yaml",
+    ]);
+    assert_eq!(done.code, Some(78), "{done:?}");
+    for part in [
+        "bad.json:3:",
+        "bad.toml:3:",
+        "syntax.yaml:",
+        "ghost.yaml:8:",
+        "mixed.yaml:2:1: `services` belongs under `resources`",
+        "mixed.yaml:3:1: `routes` belongs under `resources`",
+    ] {
+        assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+    }
+}
+
+#[test]
+fn check_and_serve_reject_missing_and_mismatched_tls_files() {
+    let key = || rcgen::KeyPair::generate().unwrap();
+    let (one, other) = (key(), key());
+    let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let place = Place::new()
+        .file("c.pem", &params.self_signed(&one).unwrap().pem())
+        .file("other.pem", &other.serialize_pem());
+    for (key, line) in [
+        ("absent.pem", "No such file"),
+        ("other.pem", "certificate: "),
+    ] {
+        let tls = format!("cert_file: c.pem\n    key_file: {key}\n");
+        let proxy = format!("version: 1\nproxy:\n  tls:\n    listen: '127.0.0.1:0'\n    {tls}");
+        let admin =
+            format!("version: 1\nproxy: {{ listen: '127.0.0.1:0' }}\nadmin:\n  tls:\n    {tls}");
+        for (text, at) in [(proxy, "dgate.yaml:6:15: "), (admin, "dgate.yaml:6:15: ")] {
+            place.write("dgate.yaml", &text);
+            for args in [&["check", "dgate.yaml"][..], &["serve"]] {
+                let done = place.run(args);
+                assert_eq!(done.code, Some(78), "{done:?}");
+                for part in [at, key, line] {
+                    assert!(done.stderr.contains(part), "{part} in {}", done.stderr);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn check_recognises_misspelt_bundles() {
+    let place = Place::new().file("b.yaml", "servces: []\n");
+    let done = place.run(&["check", "b.yaml"]);
+    assert_eq!(done.code, Some(78), "{done:?}");
+    assert!(done.stderr.contains("did you mean `services`"), "{done:?}");
+}
+
+#[test]
+fn names_a_nul_in_the_source_of_a_module() {
+    let text = r#"version: 1
+resources:
+  namespaces: [{ name: default }]
+  modules: [{ name: m, type: javascript, source: "export const requestHandler = () => 'a\0';" }]
+"#;
+    let done = Place::new()
+        .file("dgate.yaml", text)
+        .run(&["check", "dgate.yaml"]);
+    assert!(done.stderr.contains("contains a NUL character"), "{done:?}");
+}

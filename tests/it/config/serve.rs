@@ -1,0 +1,95 @@
+//! `dgate serve`: the demo, the log, and ports or storage that are in use.
+
+use dgate_tests::client::get;
+use dgate_tests::gateway::{call, proxy_to};
+use dgate_tests::process::{PATIENCE, Place, Process};
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+use super::LISTEN;
+
+#[tokio::test]
+async fn demo_adds_an_echo_upstream_in_a_separate_namespace() {
+    let process = Place::new().file("dgate.yaml", LISTEN).serve(&["--demo"]);
+    let answer = get(process.addr(), "/users/7").await;
+    assert_eq!(
+        (answer.status, &answer.json()["path"]),
+        (200, &"/v2/users/7".into())
+    );
+    assert_eq!(
+        call(
+            process.admin_addr(),
+            "GET",
+            "/api/v1/namespace/demo",
+            &[],
+            None
+        )
+        .await
+        .status,
+        200
+    );
+}
+
+#[tokio::test]
+async fn used_ports_end_with_1_and_the_address() {
+    let running = Place::new().file("dgate.yaml", LISTEN).serve(&[]);
+    let (taken, free) = (running.addr().to_string(), "127.0.0.1:0".to_owned());
+    for (proxy, admin) in [(&taken, &free), (&free, &taken)] {
+        let config = json!({"version": 1, "proxy": {"listen": proxy}, "admin": {"listen": admin}});
+        let done = Place::new()
+            .file("dgate.yaml", &config.to_string())
+            .run(&["serve"]);
+        assert_eq!(done.code, Some(1), "{done:?}");
+        assert!(
+            done.stderr.contains(&taken) && !done.stderr.contains("panicked"),
+            "{done:?}"
+        );
+    }
+    assert_eq!(get(running.addr(), "/").await.status, 404);
+}
+
+#[tokio::test]
+async fn writes_json_log_lines_and_one_per_request() {
+    let upstream = TestUpstream::echo();
+    let mut process = Process::start(json!({"resources": proxy_to(upstream.url())}));
+    for path in ["/a?secret=1", "/b"] {
+        assert_eq!(get(process.addr(), path).await.status, 200);
+    }
+    process.signal("TERM");
+    assert_eq!(process.wait(PATIENCE), Some(0));
+    process.wait_for_line("stopped");
+    let lines: Vec<serde_json::Value> = process
+        .output()
+        .lines()
+        .map(|l| serde_json::from_str(l).unwrap())
+        .collect();
+    let access: Vec<_> = lines
+        .iter()
+        .filter(|l| l["target"] == "dgate::access")
+        .collect();
+    assert_eq!(access.len(), 2, "{}", process.output());
+    assert!(
+        access
+            .iter()
+            .all(|l| l["status"] == 200 && l["route"] == "all"),
+        "{access:?}"
+    );
+}
+
+#[test]
+fn waiting_for_the_storage_is_logged_and_can_be_interrupted() {
+    let file = |text: &str| format!("{LISTEN}storage: {{ path: {text} }}\n");
+    let holder = Place::new()
+        .file("dgate.yaml", &file("data, lock_timeout: 1s"))
+        .serve(&[]);
+    holder.wait_for_line("storage.lock_timeout (1s) is below proxy.shutdown_timeout");
+    let path = holder.place().path().join("data").display().to_string();
+    for signal in ["TERM", "INT"] {
+        let mut waiting = Place::new().file("dgate.yaml", &file(&path)).begin(&[]);
+        let line = waiting.wait_for_line("waiting for process");
+        assert!(line.contains(&path), "{line}");
+        waiting.signal(signal);
+        // Much earlier than `storage.lock_timeout`.
+        assert_eq!(waiting.wait(PATIENCE / 2), Some(0), "{}", waiting.output());
+    }
+}

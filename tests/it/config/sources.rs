@@ -1,0 +1,94 @@
+//! Where the configuration comes from: the choice of the file, variables and overrides.
+
+use dgate_tests::client::get;
+use dgate_tests::gateway::proxy_to;
+use dgate_tests::process::Place;
+use dgate_tests::upstream::TestUpstream;
+use serde_json::json;
+
+use super::LISTEN;
+
+#[test]
+fn reports_the_missing_file() {
+    let place = Place::new();
+    for args in [
+        ["serve", "-c", "absent.yaml"].as_slice(),
+        &["check", "absent.yaml"],
+    ] {
+        let done = place.run(args);
+        assert!(matches!(done.code, Some(1 | 78)), "{done:?}");
+        assert!(
+            done.stderr.contains("absent.yaml") && !done.stderr.contains("panicked"),
+            "{done:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn replaces_variables_and_applies_overrides() {
+    let upstream = TestUpstream::echo();
+    let mut bundle = proxy_to("${UPSTREAM}");
+    bundle["routes"][0]["paths"] = json!(["/${ABSENT:-fallback}/**"]);
+    let config = json!({"version": 1, "log": {"format": "json"}, "proxy": {"listen": "127.0.0.1:1", "limits": {"max_uri": "8KiB"}}, "resources": bundle});
+    let process = Place::new()
+        .file("dgate.json", &config.to_string())
+        .variable("UPSTREAM", &upstream.url())
+        .variable("DGATE_PROXY__LISTEN", "[\"127.0.0.1:0\"]")
+        .variable("DGATE_ADMIN__LISTEN", "127.0.0.1:0")
+        .variable("DGATE_PROXY__LIMITS__MAX_URI", "64")
+        .serve(&[]);
+    assert_eq!(get(process.addr(), "/fallback/x").await.status, 200);
+    assert_eq!(
+        get(process.addr(), &format!("/fallback/{}", "x".repeat(64)))
+            .await
+            .status,
+        414
+    );
+}
+
+#[tokio::test]
+async fn the_option_precedes_the_variable_and_the_directory() {
+    let broken = "nonsense: true\n";
+    let place = || {
+        Place::new()
+            .file("dgate.yaml", broken)
+            .file("good.yaml", LISTEN)
+            .file("bad.yaml", broken)
+    };
+    let by_option = place()
+        .variable("DGATE_CONFIG", "bad.yaml")
+        .serve(&["-c", "good.yaml"]);
+    assert_eq!(get(by_option.addr(), "/").await.status, 404);
+    let by_variable = place().variable("DGATE_CONFIG", "good.yaml").serve(&[]);
+    assert_eq!(get(by_variable.addr(), "/").await.status, 404);
+    for name in ["dgate.yaml", "dgate.yml"] {
+        Place::new().file(name, LISTEN).serve(&[]);
+    }
+}
+
+#[test]
+fn reports_incomplete_json_in_variables_without_repeating_it() {
+    let key = "k3y-of-the-gate-42";
+    let auth = format!(r#"{{"type": "key", "keys": [{{"name": "ci", "key": "{key}"}}]"#);
+    let plugins = format!(r#"[{{"name": "jwt", "config": {{"secret": "{key}"}}"#);
+    let admin = format!(r#"{{"auth": {auth}"#);
+    for (name, value) in [
+        ("DGATE_ADMIN__AUTH", auth.as_str()),
+        ("DGATE_ADMIN__AUTH", &auth[1..]),
+        ("DGATE_ADMIN", &admin),
+        ("DGATE_ADMIN__AUTH__KEYS", key),
+        ("DGATE_PROXY__PLUGINS", &plugins),
+        (
+            "DGATE_RESOURCES",
+            &format!(r#"{{"secrets": [{{"name": "s", "data": "{key}"}}"#),
+        ),
+    ] {
+        let place = Place::new()
+            .file("dgate.yaml", LISTEN)
+            .variable(name, value);
+        let done = place.run(&["serve"]);
+        assert_eq!(done.code, Some(78), "{done:?}");
+        assert!(done.stderr.contains(name), "{done:?}");
+        assert!(!done.stderr.contains("k3y"), "{done:?}");
+    }
+}

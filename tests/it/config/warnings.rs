@@ -1,0 +1,107 @@
+//! Warnings of `dgate check` about valid settings.
+
+use dgate_tests::process::Place;
+use serde_json::json;
+
+#[test]
+fn check_warns_of_settings_that_are_dangerous_in_public() {
+    let text = r#"version: 1
+proxy:
+  trusted_proxies: [10.0.0.0/8, "::/0"]
+  expose_module_errors: true
+  tls: { listen: ":8443" }
+  limits:
+    max_body: none
+    header_timeout: none
+    idle_timeout: none
+    max_connections: none
+    max_buffered_body: none
+  plugins:
+    - name: cors
+      config: { allow_origins: ["https://app.test", "/https://.*/"], allow_credentials: true }
+resources:
+  namespaces: [{ name: default }]
+  services:
+    - name: app
+      urls: ["https://app.test"]
+      tls: { skip_verify: true }
+"#;
+    let signed = "version: 1\nproxy:\n  trusted_proxies: [0.0.0.0/1, 128.0.0.0/1]\n  tls: { listen: ':1', self_signed: true }\n";
+    let place = Place::new()
+        .file("open.yaml", text)
+        .file("signed.yaml", signed)
+        .file(
+            "usual.yaml",
+            "version: 1\nproxy:\n  trusted_proxies: [10.0.0.0/8]\n",
+        );
+    let done = place.run(&["check", "open.yaml", "signed.yaml", "usual.yaml"]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let lines: Vec<_> = done.stderr.lines().collect();
+    for (at, what) in [
+        ("open.yaml:3:", "`trusted_proxies` contains all addresses"),
+        ("open.yaml:4:", "`expose_module_errors`"),
+        ("open.yaml:5:", "`proxy.tls` has no certificate"),
+        ("open.yaml:7:", "without `max_body`"),
+        ("open.yaml:8:", "without `header_timeout`"),
+        ("open.yaml:9:", "without `idle_timeout`"),
+        ("open.yaml:10:", "without `max_connections`"),
+        ("open.yaml:11:", "without `max_buffered_body`"),
+        ("open.yaml:14:", "`/https://.*/` with `allow_credentials`"),
+        ("open.yaml:20:", "`skip_verify`"),
+        ("signed.yaml:3:", "`trusted_proxies` contains all addresses"),
+        ("signed.yaml:4:", "`self_signed`"),
+    ] {
+        let is = |line: &&&str| line.starts_with(at) && line.contains(what);
+        assert_eq!(lines.iter().filter(is).count(), 1, "{at} {what}: {done:?}");
+    }
+    let warnings = lines.iter().filter(|line| line.contains(": warning: "));
+    assert_eq!(warnings.count(), 12, "{done:?}");
+}
+
+#[test]
+fn check_warns_about_an_insecure_admin_api() {
+    let jwt = json!({"type": "jwt", "algorithm": "RS256", "jwks_url": "https://login.test/keys"});
+    let mut whole = jwt.clone();
+    whole["audience"] = json!("gate");
+    let tls = json!({"cert_file": "c.pem", "key_file": "k.pem"});
+    for (admin, warns) in [
+        (json!({"auth": jwt}), Some("audience")),
+        (json!({"auth": whole}), None),
+        (
+            json!({"auth": whole, "listen": "0.0.0.0:9080"}),
+            Some("admin.tls"),
+        ),
+        (
+            json!({"auth": whole, "listen": "0.0.0.0:9080", "tls": tls}),
+            None,
+        ),
+    ] {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        let text = json!({"version": 1, "admin": admin}).to_string();
+        let place = Place::new()
+            .file("c.pem", &params.self_signed(&key).unwrap().pem())
+            .file("k.pem", &key.serialize_pem())
+            .file("dgate.json", &text);
+        let done = place.run(&["check", "dgate.json"]);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert_eq!(done.stderr.contains("warning"), warns.is_some(), "{done:?}");
+        let warns = warns.unwrap_or("dgate.json: ok");
+        assert!(done.stderr.contains(warns), "{done:?}");
+    }
+}
+
+#[test]
+fn warns_of_a_max_uri_without_effect() {
+    for (limit, warns) in [("65534", false), ("1MiB", true)] {
+        let text = format!("version: 1\nproxy: {{ limits: {{ max_uri: {limit} }} }}\n");
+        let done = Place::new()
+            .file("dgate.yaml", &text)
+            .run(&["check", "dgate.yaml"]);
+        assert_eq!(
+            (done.code, done.stderr.contains("65,534")),
+            (Some(0), warns),
+            "{done:?}"
+        );
+    }
+}
