@@ -56,9 +56,6 @@ pub(super) enum ConfigFile {
     Searched,
     /// One of the others, with other defaults for the fields at some JSON pointers.
     WithDefaults(Option<PathBuf>, Vec<(&'static str, serde_json::Value)>),
-    /// A file that is read already.
-    #[cfg(feature = "cli")]
-    Read(Box<Loaded>),
 }
 
 impl ConfigFile {
@@ -70,8 +67,6 @@ impl ConfigFile {
             Self::WithDefaults(path, defaults) => {
                 config::load_with_defaults(path.as_deref(), &environment, Path::new(""), defaults)
             }
-            #[cfg(feature = "cli")]
-            Self::Read(loaded) => Ok((**loaded).clone()),
         }
     }
 

@@ -55,17 +55,30 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
     let (done, result) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new()
-        .name(name.to_owned())
-        .stack_size(STACK);
     // The caller may have stopped waiting.
     let work = move || drop(done.send(catch_unwind(AssertUnwindSafe(work))));
-    thread.spawn(work).map_err(StartError::io("start"))?;
+    thread(name).spawn(work).map_err(StartError::io("start"))?;
     match result.await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(panic)) => resume_unwind(panic),
         Err(error) => Err(StartError::io("start")(std::io::Error::other(error))),
     }
+}
+
+/// Like [`in_thread`], but blocks the caller.
+#[cfg(feature = "cli")]
+fn in_scoped_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> Result<T, StartError> {
+    std::thread::scope(|scope| {
+        let thread = thread(name).spawn_scoped(scope, work);
+        let result = thread.map_err(StartError::io("start"))?.join();
+        Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
+fn thread(name: &str) -> std::thread::Builder {
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .stack_size(STACK)
 }
 
 /// The runtime for the Admin API and signals. The workers have their own.

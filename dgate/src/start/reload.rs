@@ -1,6 +1,5 @@
 //! Applies a changed configuration file to a running gateway.
 
-use super::builder::ConfigFile;
 use super::listeners::default_certificate;
 use super::logging;
 use crate::acme;
@@ -9,18 +8,17 @@ use crate::config::{Config, ListenAddr, Loaded};
 use crate::gateway::{DGate, Declared, Settings, StartError, take_declared};
 use crate::server::Server;
 
-/// Reads the file again and applies it completely or not at all. Returns the changed settings that need a restart,
+/// Applies the file completely or not at all. Returns the changed settings that need a restart,
 /// and those for automatic certificates.
 pub(super) fn reload(
-    file: &ConfigFile,
+    loaded: &Loaded,
     demo: bool,
     started: &Config,
     gateway: &DGate,
     server: &Server,
     admin: Option<&Running>,
 ) -> Result<(Vec<&'static str>, Option<acme::Settings>), StartError> {
-    let read = || {
-        let loaded = file.load()?;
+    let apply = || {
         let policy = match admin {
             Some(admin) => {
                 let config = loaded.config.admin.clone();
@@ -32,11 +30,11 @@ pub(super) fn reload(
             acme::Settings::read(&loaded.config, &loaded.base_dir, loaded.source.as_deref())?;
         // Certificates need the storage and the listener, which only a restart opens.
         let of_acme = of_acme.filter(|_| started.storage.is_some() && started.proxy.tls.is_some());
-        take_over(gateway, server, &loaded)?;
+        take_over(gateway, server, loaded)?;
         if let Some((admin, policy)) = policy {
             admin.set_policy(policy);
         }
-        let mut now = loaded.config;
+        let mut now = loaded.config.clone();
         logging::apply(&now.log);
         for caution in now.proxy.cautions() {
             tracing::warn!("{}", caution.detail);
@@ -53,7 +51,7 @@ pub(super) fn reload(
         }
         Ok((waiting, of_acme))
     };
-    let result = read();
+    let result = apply();
     match &result {
         Ok(_) => tracing::info!(
             revision = gateway.control().state().revision(),

@@ -90,11 +90,15 @@ impl Reloader<'_> {
     /// Returns the changed settings that need a restart.
     async fn apply(
         &mut self,
-        loaded: Loaded,
+        mut loaded: Loaded,
         began: SystemTime,
     ) -> Result<Vec<&'static str>, StartError> {
         if let Some(watch) = &mut self.watch {
             watch.complete(&loaded, began);
+        }
+        if loaded.config.reload != Reload::Watch || self.watch.is_some() {
+            // Only a new watch would read this copy of `loaded.resources`.
+            loaded.config.resources = None;
         }
         let (new, old) = (&loaded.config, self.started);
         let admin = self.admin.filter(|_| new.admin.tls == old.admin.tls);
@@ -105,10 +109,9 @@ impl Reloader<'_> {
         let (mut waiting, of_acme) = {
             #[cfg(feature = "cluster")]
             let mut pending = self.pending.lock();
-            let file = ConfigFile::Read(Box::new(loaded.clone()));
             let (gateway, server) = (self.gateway, self.server);
             let result = notify::while_reloading(|| {
-                reload(&file, self.is_demo, old, gateway, server, self.admin)
+                reload(&loaded, self.is_demo, old, gateway, server, self.admin)
             });
             #[cfg(feature = "cluster")]
             pending.take_if(|_| result.is_ok());

@@ -11,7 +11,9 @@ use super::shutdown::Shutdown;
 use super::signals::Signals;
 use super::site::{self, Site};
 use super::watch::Watch;
-use super::{Builder, cautions, control_runtime, demo, in_thread, logging, notify, orphans};
+use super::{
+    Builder, cautions, control_runtime, demo, in_scoped_thread, in_thread, logging, notify, orphans,
+};
 use crate::acme;
 use crate::admin::{Admin, LogRing, Role, Status, StatusListener};
 use crate::config::{Config, Files, Limit, Loaded, Node};
@@ -46,10 +48,14 @@ impl Builder {
             let site = self.take_site()?;
             let file = self.file.clone();
             let began = SystemTime::now();
-            let loaded = self.take_config()?.unwrap_or_else(|| self.default_config());
+            // Another thread frees the tree of the file. An allocator would keep that memory for this one, which stays idle.
+            let loaded = in_scoped_thread("dgate-load", || self.take_config())??;
+            let mut loaded = loaded.unwrap_or_else(|| self.default_config());
             let (log, lines) = logging::init(&loaded.config.log)?;
             crate::server::raise_descriptor_limit();
             let watch = file.as_ref().and_then(|_| watch_of(&loaded, began));
+            // Only the watch reads this copy of `loaded.resources`.
+            loaded.config.resources = None;
             let runtime = control_runtime()?;
             let result =
                 runtime.block_on(self.run_until_stopped(loaded, file, watch, site, lines, dropped));
@@ -133,10 +139,7 @@ impl Builder {
                 "with --demo, the storage is not used: all changes are lost when this process ends"
             );
         }
-        // This copy stays until the end, and does not need the resources.
-        let resources = loaded.config.resources.take();
         let config = loaded.config.clone();
-        loaded.config.resources = resources;
         let (base, source) = (loaded.base_dir.clone(), loaded.source.clone());
         #[cfg(feature = "cluster")]
         let pending = Pending::new(config.cluster.is_some().then(|| loaded.clone()).into());
