@@ -309,7 +309,7 @@ fn digest(state: &State, kind: Kind, item: Option<&Node>) -> FileDigest {
         };
     }
     // Maps are sorted, so the order of fields in the file does not matter.
-    let digest = |json: &Json| state.digest(&json.to_string());
+    let digest = |json: &Json| Arc::<str>::from(state.digest(&json.to_string()));
     FileDigest {
         fields: digest(&json),
         sensitive: sensitive

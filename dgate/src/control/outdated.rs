@@ -295,7 +295,7 @@ fn with_replaced(mut new: FileDigest, present: Option<FileDigest>) -> FileDigest
             .into_iter()
             .chain(replaced(&present));
         let others = all.filter(|short| !new.fields.starts_with(short));
-        new.sensitive = Some(others.take(REMEMBERED).collect::<Vec<_>>().join(" "));
+        new.sensitive = Some(others.take(REMEMBERED).collect::<Vec<_>>().join(" ").into());
     }
     new
 }

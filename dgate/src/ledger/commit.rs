@@ -68,7 +68,10 @@ impl Ledger {
         let mut meta = inner.meta.clone();
         meta.applied = index;
         if let Some(file) = &file {
-            super::file::write(&mut batch, &inner.file, file);
+            // Only the next start reads the stored list.
+            if !self.is_in_memory {
+                super::file::write(&mut batch, &inner.file, file);
+            }
             meta.former_file = None;
         }
         let changed = applied.changes[..configured]
@@ -150,6 +153,10 @@ impl Ledger {
         key: &Key,
         after: &State,
     ) -> Result<(), LedgerError> {
+        // Only the next start reads these records, except that those of modules keep their sources.
+        if self.is_in_memory && key.kind != Kind::Module {
+            return Ok(());
+        }
         let at = layout::resource(key);
         if key.kind == Kind::Module
             && let Some(bytes) = self.store.get(&at)?

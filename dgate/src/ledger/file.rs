@@ -111,16 +111,17 @@ impl Ledger {
     }
 
     pub(super) fn load_file(&self) -> Result<(), LedgerError> {
-        let mut file = BTreeMap::new();
+        // Single inserts in the order of the keys would leave the nodes of the map half empty.
+        let mut file = Vec::new();
         self.scan(layout::FILE.as_bytes(), &mut |at, bytes| {
             let unreadable = |why: String| Unreadable::new("list of the configuration file", why);
             let key = layout::file_key(at)
                 .ok_or_else(|| unreadable("a key has an unknown format".to_owned()))?;
             let digest = serde_json::from_slice(bytes).map_err(|e| unreadable(e.to_string()))?;
-            file.insert(key, digest);
+            file.push((key, digest));
             Ok(())
         })?;
-        self.inner.lock().file = Arc::new(file);
+        self.inner.lock().file = Arc::new(BTreeMap::from_iter(file));
         Ok(())
     }
 }

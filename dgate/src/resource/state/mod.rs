@@ -44,10 +44,10 @@ pub struct State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileDigest {
     /// The digest of all other fields.
-    pub(crate) fields: String,
+    pub(crate) fields: Arc<str>,
     /// The digest of the `credentials` of a consumer or the `data` of a secret, if the file contains them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sensitive: Option<String>,
+    pub(crate) sensitive: Option<Arc<str>>,
 }
 
 /// A resource with its metadata.
