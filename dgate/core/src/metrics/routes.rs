@@ -7,8 +7,9 @@ use super::{CLASSES, Names, Subject, Tally, class_of, tally};
 use crate::error::ErrorKind;
 use http::StatusCode;
 use metrics::{Counter, Histogram, Label, counter, histogram};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::time::Duration;
 
 /// With more routes than this, the counters of a route start at 0 only after its first request. Each route has about
@@ -19,8 +20,6 @@ const _: () = assert!(KINDS <= u64::BITS as usize);
 
 /// By namespace, route and rollout.
 static ROUTES: Family<Route> = Family::new();
-/// By namespace, route and `SERVICE` or `ROLLOUT/SERVICE`.
-static ROUTED: Family<Routed> = Family::new();
 
 static UNROUTED: LazyLock<RouteMetrics> = LazyLock::new(|| {
     use ErrorKind::*;
@@ -42,6 +41,14 @@ struct Route {
     /// Unique in this process, and quicker to compare than the names.
     id: u64,
     names: Names,
+    /// One for each service. There are several while the service changes.
+    routed: Mutex<Vec<Weak<Routed>>>,
+    handles: OnceLock<Box<Handles>>,
+}
+
+/// Created at the first use, so that a route without requests takes little memory.
+#[derive(Default)]
+struct Handles {
     requests: [OnceLock<Counter>; CLASSES.len()],
     duration: OnceLock<Histogram>,
     exemplars: Exemplars,
@@ -81,13 +88,7 @@ impl RouteMetrics {
             names,
             ..Route::default()
         });
-        Self(ROUTED.get(route.names_with(&service), |_| Routed {
-            route,
-            service,
-            tally: OnceLock::new(),
-            errors: OnceLock::new(),
-            expected: AtomicU64::new(0),
-        }))
+        Self(route.with_service(service))
     }
 
     /// The same handles.
@@ -97,7 +98,10 @@ impl RouteMetrics {
 
     /// Adds the name of the route's service.
     pub fn to_service(self, service: Arc<str>) -> Self {
-        Self::of(self.0.route.names.clone(), service)
+        let route = self.0.route.clone();
+        // Otherwise the list of the route would keep the memory of these handles.
+        drop(self);
+        Self(route.with_service(service))
     }
 
     /// Lets the counters of these errors start at 0. Prometheus sees no increase in a counter that appears at 30.
@@ -157,6 +161,36 @@ impl RouteMetrics {
 }
 
 impl Route {
+    /// The living handles for a service, or else new ones.
+    fn with_service(self: &Arc<Self>, service: Arc<str>) -> Arc<Routed> {
+        let mut all = self.routed.lock();
+        let mut living = all.iter().filter_map(Weak::upgrade);
+        if let Some(known) = living.find(|known| known.service == service) {
+            return known;
+        }
+        let made = Arc::new(Routed {
+            route: self.clone(),
+            service,
+            tally: OnceLock::new(),
+            errors: OnceLock::new(),
+            expected: AtomicU64::new(0),
+        });
+        all.retain(|known| known.strong_count() > 0);
+        all.push(Arc::downgrade(&made));
+        made
+    }
+
+    #[inline]
+    fn handles(&self) -> &Handles {
+        self.handles.get_or_init(Box::default)
+    }
+
+    fn has_answered(&self) -> bool {
+        self.handles
+            .get()
+            .is_some_and(|handles| handles.duration.get().is_some())
+    }
+
     fn labels(&self, more: impl IntoIterator<Item = Label>) -> Vec<Label> {
         let mut all = labels(&["namespace", "route"], &self.names);
         all.extend(more);
@@ -175,22 +209,23 @@ impl Route {
 
     #[inline]
     fn requests(&self, class: usize) -> &Counter {
-        self.requests[class].get_or_init(|| {
+        self.handles().requests[class].get_or_init(|| {
             let labels = self.labels([Label::new("status", CLASSES[class])]);
             counter!("dgate_requests_total", labels)
         })
     }
 
     fn retries(&self) -> &Counter {
-        (self.retries).get_or_init(|| counter!("dgate_upstream_attempts_total", self.labels([])))
+        (self.handles().retries)
+            .get_or_init(|| counter!("dgate_upstream_attempts_total", self.labels([])))
     }
 
     fn too_large(&self) -> &Counter {
-        (self.too_large).get_or_init(|| self.skipped("body_too_large"))
+        (self.handles().too_large).get_or_init(|| self.skipped("body_too_large"))
     }
 
     fn no_budget(&self) -> &Counter {
-        self.no_budget.get_or_init(|| self.skipped("budget"))
+        (self.handles().no_budget).get_or_init(|| self.skipped("budget"))
     }
 
     fn skipped(&self, reason: &'static str) -> Counter {
@@ -210,10 +245,11 @@ impl Routed {
     ) {
         let (route, seconds) = (&*self.route, latency.as_secs_f64());
         route.requests(class_of(status)).increment(1);
-        (route.duration)
+        let handles = route.handles();
+        (handles.duration)
             .get_or_init(|| histogram!("dgate_request_duration_seconds", route.labels([])))
             .record(seconds);
-        route.exemplars.offer(seconds, trace_id);
+        handles.exemplars.offer(seconds, trace_id);
         let tally = self.tally.get_or_init(|| {
             let subject = match route.names[2].is_empty() {
                 true => Subject::Route,
@@ -224,7 +260,7 @@ impl Routed {
         });
         tally.answered(status, latency);
         if bytes > 0 {
-            (route.bytes)
+            (handles.bytes)
                 .get_or_init(|| counter!("dgate_response_bytes_total", route.labels([])))
                 .increment(bytes);
         }
@@ -246,11 +282,14 @@ impl Routed {
 /// Lets the counters of errors start at 0.
 pub(super) fn publish() {
     LazyLock::force(&UNROUTED);
-    let all = ROUTED.living();
+    let mut all = Vec::new();
+    for route in ROUTES.living() {
+        all.extend(route.routed.lock().iter().filter_map(Weak::upgrade));
+    }
     let are_few = all.len() <= MANY_ROUTES;
     for one in &all {
         let route = &one.route;
-        if !are_few && route.duration.get().is_none() {
+        if !are_few && !route.has_answered() {
             continue;
         }
         (4..=5).for_each(|class| route.requests(class).increment(0));
@@ -270,8 +309,8 @@ pub(super) fn publish() {
 
 /// The exemplars of `dgate_request_duration_seconds`, with the labels of their series.
 pub fn exemplars() -> Vec<(Vec<Label>, Vec<Exemplar>)> {
-    let used = (ROUTES.living().into_iter()).filter(|route| route.duration.get().is_some());
-    used.map(|route| (route.labels([]), route.exemplars.read()))
+    let used = (ROUTES.living().into_iter()).filter(|route| route.has_answered());
+    used.map(|route| (route.labels([]), route.handles().exemplars.read()))
         .collect()
 }
 

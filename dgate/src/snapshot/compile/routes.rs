@@ -350,13 +350,13 @@ impl Run<'_> {
             ));
         }
         plugins.extend(self.plugins(Some(key), &spec.plugins, &setup_of(key)));
-        let upstream = match service {
+        let (service_name, upstream) = match service {
             // Missing if the service does not compile, which is reported there.
             Some(service) => {
-                let kept = self.kept.services.get(ns)?.get(&*service.name)?;
-                Some(kept.upstream.clone())
+                let (name, kept) = self.kept.services.get(ns)?.get_key_value(&*service.name)?;
+                (Some(name.clone()), Some(kept.upstream.clone()))
             }
-            None => None,
+            None => (None, None),
         };
         // A plugin that could not be created may be the one that responds.
         let of_service = service.map_or(0, |service| service.plugins.len());
@@ -431,9 +431,10 @@ impl Run<'_> {
             .flat_map(Pattern::parameters)
             .map(str::to_owned)
             .collect();
+        info.parameters.shrink_to_fit();
         info.prefixes = prefixes;
         info.max_body = spec.max_body.map(|s| s.bytes());
-        info.service = spec.service.as_deref().map(Into::into);
+        info.service = service_name;
         if let Some(Spec::Service(service)) = inputs.service.as_ref().map(|s| &s.spec) {
             info.service_tags.clone_from(&service.tags);
             info.sticky_cookie.clone_from(&service.load_balancer.sticky);

@@ -3,7 +3,7 @@
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use dgate_core::buckets::Buckets;
 use regex::bytes::RegexSet;
@@ -11,6 +11,9 @@ use regex::bytes::RegexSet;
 use super::{Conflict, Entry, MAX_CONFLICTS, Matchers, Methods, Pattern, hash};
 use crate::resource::pattern::path_regex::PathRegex;
 use crate::resource::pattern::route::{Mixed, Rest, Segment};
+
+/// Shared by the routes without conditions on headers and query.
+static NO_MATCHERS: LazyLock<Arc<Matchers>> = LazyLock::new(Arc::default);
 
 #[derive(Debug, Clone)]
 pub(super) struct Trie<T> {
@@ -30,7 +33,7 @@ pub(super) struct Node<T> {
     /// The static segment that leads here.
     literal: Box<str>,
     statics: Buckets<Arc<Self>>,
-    pub(super) mixed: Vec<(Mixed, Arc<Self>)>,
+    pub(super) mixed: Box<[(Mixed, Arc<Self>)]>,
     pub(super) parameter: Option<Arc<Self>>,
     pub(super) star: Option<Arc<Self>>,
     pub(super) ends: Routes<T>,
@@ -45,7 +48,7 @@ pub(super) struct Route<T> {
     name: Box<str>,
     pub(super) priority: i32,
     pub(super) methods: Methods,
-    pub(super) matchers: Matchers,
+    pub(super) matchers: Arc<Matchers>,
     pub(super) names: Box<[String]>,
     pub(super) rest: Option<Rest>,
     /// That of the rest, or of the whole path.
@@ -79,7 +82,10 @@ impl<T> Edit<T> {
             name: entry.name.into(),
             priority: entry.priority,
             methods: entry.methods,
-            matchers: entry.matchers,
+            matchers: match entry.matchers.count() {
+                0 => NO_MATCHERS.clone(),
+                _ => Arc::new(entry.matchers),
+            },
             is_fixed,
             path: pattern.as_str().into(),
             is_twin: pattern.is_twin,
@@ -162,7 +168,7 @@ impl<T> Node<T> {
         Self {
             literal: literal.into(),
             statics: Buckets::default(),
-            mixed: Vec::new(),
+            mixed: Box::default(),
             parameter: None,
             star: None,
             ends: Box::default(),
@@ -233,19 +239,16 @@ impl<T: Clone> Node<T> {
             self.statics
                 .set(hash(literal), |known| *known.literal == *literal, child);
         }
+        let mut children = std::mem::take(&mut self.mixed).into_vec();
         for (segment, edits) in mixed {
-            let at = self
-                .mixed
-                .partition_point(|(known, _)| known.precedes(segment));
-            let is_known = self
-                .mixed
-                .get(at)
-                .is_some_and(|(known, _)| known == segment);
-            let old = is_known.then(|| self.mixed.remove(at).1);
+            let at = children.partition_point(|(known, _)| known.precedes(segment));
+            let is_known = children.get(at).is_some_and(|(known, _)| known == segment);
+            let old = is_known.then(|| children.remove(at).1);
             if let Some(child) = below(old, "", edits) {
-                self.mixed.insert(at, (segment.clone(), child));
+                children.insert(at, (segment.clone(), child));
             }
         }
+        self.mixed = children.into();
         self.parameter = below(self.parameter.take(), "", parameter);
         self.star = below(self.star.take(), "", star);
         // Unless a new route has the highest priority, a removal may have lowered it.
