@@ -7,7 +7,7 @@ use super::budget::Budget;
 use super::coding::Coding;
 use super::json::from_json;
 use super::streams::{self, Sink, StreamSource, reading};
-use super::tape::{Cursor, GONE, Origin, Shared, Side};
+use super::tape::{Cursor, GONE, Origin, Side, Unread};
 use super::whole::{How, collect, failed, outcome};
 use crate::js::engine::channel::Channel;
 use crate::js::engine::glue::Glue;
@@ -18,7 +18,6 @@ use crate::js::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::Body;
 use http::HeaderValue;
-use parking_lot::Mutex;
 use rquickjs::class::Trace;
 use rquickjs::convert::List;
 use rquickjs::function::{Func, This};
@@ -90,7 +89,7 @@ enum Content {
     #[default]
     None,
     Bytes(Held),
-    Native(Shared),
+    Native(Unread),
     /// The body is in the `stream` of the cell.
     Stream,
 }
@@ -121,7 +120,7 @@ impl<'js> BodyCell<'js> {
     fn native(cursor: Cursor, signal: Option<Value<'js>>) -> Self {
         Self {
             origin: cursor.origin(),
-            source: Content::Native(Arc::new(Mutex::new(Some(cursor)))),
+            source: Content::Native(Unread::Own(Some(cursor))),
             signal,
             ..Self::default()
         }
@@ -158,7 +157,7 @@ impl<'js> BodyCell<'js> {
             return Ok(Self::native(cursor, None));
         }
         Ok(Self {
-            source: Content::Native(source.whole.clone()),
+            source: Content::Native(Unread::Shared(source.whole.clone())),
             origin: source.origin.clone(),
             signal: source.signal.clone(),
             ..Self::streamed(stream.clone())
@@ -288,17 +287,18 @@ impl<'js> BodyCell<'js> {
 
     /// `body`: null, or always the same stream.
     pub(crate) fn stream(&mut self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
-        if let (true, Content::Native(shared)) = (self.used, &self.source) {
+        if let (true, Content::Native(unread)) = (self.used, &mut self.source) {
             // The stream may be read after the hook, when the gateway no longer keeps the body.
-            *shared.lock() = self.origin.rewind();
+            let again = self.origin.rewind();
+            unread.with(|cursor| *cursor = again);
         }
         if let Some(stream) = &self.stream {
             return Ok(stream.clone().into_value());
         }
-        let shared: Shared = match &mut self.source {
+        let shared = match &mut self.source {
             Content::None | Content::Stream => return Ok(Value::new_null(ctx.clone())),
-            Content::Native(shared) => shared.clone(),
-            Content::Bytes(held) => Arc::new(Mutex::new(Some(held.clone().into_cursor()))),
+            Content::Native(unread) => unread.share(),
+            Content::Bytes(held) => Unread::Own(Some(held.clone().into_cursor())).share(),
         };
         let source = Class::instance(
             ctx.clone(),
@@ -312,7 +312,7 @@ impl<'js> BodyCell<'js> {
         let vm = vm(ctx)?;
         let glue = vm.glue()?;
         let stream: Object = glue.stream.call((source,))?;
-        self.source = Content::Native(shared);
+        self.source = Content::Native(Unread::Shared(shared));
         self.stream = Some(stream.clone());
         Ok(stream.into_value())
     }
@@ -331,9 +331,9 @@ impl<'js> BodyCell<'js> {
                 self.used = true;
                 outcome(how, held.bytes.clone()).settled(ctx, &vm.parser)
             }
-            Content::Native(shared) => {
+            Content::Native(unread) => {
                 self.used = true;
-                let Some(cursor) = shared.lock().take().or_else(|| self.origin.rewind()) else {
+                let Some(cursor) = unread.take().or_else(|| self.origin.rewind()) else {
                     return Outcome::Fail(Fail::type_error(GONE)).settled(ctx, &vm.parser);
                 };
                 let call = vm.call(ctx, "reading a body")?;
@@ -402,11 +402,13 @@ impl<'js> BodyCell<'js> {
                 "a body that has been read or is locked cannot be cloned",
             ));
         }
-        match &self.source {
+        match &mut self.source {
             Content::None => return Ok(Self::default()),
             Content::Bytes(held) if self.stream.is_none() => return Ok(Self::held(held.clone())),
-            Content::Native(shared) => {
-                let cursor = shared.lock().clone().or_else(|| self.origin.rewind());
+            Content::Native(unread) => {
+                let cursor = unread
+                    .with(|cursor| cursor.clone())
+                    .or_else(|| self.origin.rewind());
                 let cursor = cursor.ok_or_else(|| Exception::throw_type(ctx, GONE))?;
                 cursor.count(&Budget::of(ctx, &*vm(ctx)?));
                 return Ok(Self::native(cursor, self.signal.clone()));
@@ -435,9 +437,9 @@ impl<'js> BodyCell<'js> {
         let taken = self.is_taken(ctx)?;
         let gone = || Exception::throw_type(ctx, GONE);
         self.used = true;
-        match &self.source {
-            Content::Native(shared) => {
-                let unread = if taken { None } else { shared.lock().take() };
+        match &mut self.source {
+            Content::Native(unread) => {
+                let unread = if taken { None } else { unread.take() };
                 let cursor = unread.or_else(|| self.origin.rewind()).ok_or_else(gone)?;
                 let made = (cursor.side() == Side::Made).then(|| cursor.bytes());
                 Ok(made

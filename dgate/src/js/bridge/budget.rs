@@ -3,7 +3,7 @@
 //! They are counted apart from the heap. An engine without memory fails all its requests, and clients must not be able
 //! to cause that with slow uploads.
 
-use crate::js::engine::vm::Vm;
+use crate::js::engine::vm::{Buffered, Vm};
 use dgate_core::{Error, ErrorKind};
 use rquickjs::Ctx;
 use std::sync::Arc;
@@ -15,8 +15,9 @@ const SMALL: usize = 64 * 1024;
 /// The buffered bytes of an engine and their limit.
 #[derive(Clone)]
 pub(super) struct Budget {
-    used: Arc<AtomicUsize>,
-    windows: Arc<AtomicUsize>,
+    buffered: Arc<Buffered>,
+    /// Whether it counts the windows of decoders, and not bodies.
+    of_windows: bool,
     limit: usize,
 }
 
@@ -29,18 +30,25 @@ impl Budget {
             .as_ref()
             .map_or(usize::MAX, |call| call.module.limits.memory);
         // Unreachable clones and streams hold frames, and the collector of the engine does not know their size.
-        let all = || vm.buffered.load(Relaxed) + vm.windows.load(Relaxed);
+        let all = || vm.buffered.bodies.load(Relaxed) + vm.buffered.windows.load(Relaxed);
         let used = all();
         let least = vm.collected.get().min(used);
         vm.collected.set(least);
-        if used - least > limit / 8 || vm.buffered.load(Relaxed) > limit {
+        if used - least > limit / 8 || vm.buffered.bodies.load(Relaxed) > limit {
             ctx.run_gc();
             vm.collected.set(all());
         }
         Self {
-            used: vm.buffered.clone(),
-            windows: vm.windows.clone(),
+            buffered: vm.buffered.clone(),
+            of_windows: false,
             limit,
+        }
+    }
+
+    fn used(&self) -> &AtomicUsize {
+        match self.of_windows {
+            true => &self.buffered.windows,
+            false => &self.buffered.bodies,
         }
     }
 
@@ -62,12 +70,12 @@ pub(super) struct Share {
 impl Share {
     pub(super) fn add(&mut self, size: usize) {
         self.size += size;
-        self.budget.used.fetch_add(size, Relaxed);
+        self.budget.used().fetch_add(size, Relaxed);
     }
 
     pub(super) fn subtract(&mut self, size: usize) {
         self.size -= size;
-        self.budget.used.fetch_sub(size, Relaxed);
+        self.budget.used().fetch_sub(size, Relaxed);
     }
 
     pub(super) fn size(&self) -> usize {
@@ -77,7 +85,7 @@ impl Share {
     /// The separate budget for the windows of decoders, so that they do not reduce the size that a body may have.
     pub(super) fn windows(&self) -> Budget {
         Budget {
-            used: self.budget.windows.clone(),
+            of_windows: true,
             ..self.budget.clone()
         }
     }
@@ -97,7 +105,7 @@ impl Share {
 
     /// Whether optional data should be dropped.
     pub(super) fn is_tight(&self) -> bool {
-        self.size > SMALL && self.budget.used.load(Relaxed) > self.budget.limit / 2
+        self.size > SMALL && self.budget.used().load(Relaxed) > self.budget.limit / 2
     }
 
     /// Checks the limit. The same body has `more` bytes in another share.
@@ -112,7 +120,7 @@ impl Share {
             ));
         }
         let extra = if self.size <= SMALL { limit / 4 } else { 0 };
-        if self.budget.used.load(Relaxed) > limit.saturating_add(extra) {
+        if self.budget.used().load(Relaxed) > limit.saturating_add(extra) {
             return Err(Error::new(ErrorKind::Overloaded).with_cause(
                 "the bodies that a module reads at the same time exceed its `limits.memory`",
             ));
@@ -123,6 +131,8 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.subtract(self.size);
+        if self.size > 0 {
+            self.subtract(self.size);
+        }
     }
 }

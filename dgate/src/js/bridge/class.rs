@@ -77,11 +77,13 @@ pub(crate) fn instance<'js, C: JsClass<'js>>(
     Class::instance_proto(value, prototype(&glue).clone())
 }
 
-/// The object as an instance of a class. For a plain object, [`Class::from_object`] would create an exception with its
+/// The object as an instance of a class. For a plain object, [`Object::as_class`] would create an exception with its
 /// stack trace, and discard it.
-pub(crate) fn downcast<'js, C: JsClass<'js>>(object: &Object<'js>) -> Option<Class<'js, C>> {
+pub(crate) fn downcast<'a, 'js, C: JsClass<'js>>(
+    object: &'a Object<'js>,
+) -> Option<&'a Class<'js, C>> {
     match is_plain(object) {
         true => None,
-        false => Class::from_object(object),
+        false => object.as_class(),
     }
 }

@@ -3,6 +3,7 @@
 use super::class::{Own, instance};
 use super::incoming::Incoming;
 use super::json::{from_json, to_json};
+use super::message::Asked;
 use super::request::Request;
 use super::response::Response;
 use super::{cf, env, next};
@@ -136,9 +137,10 @@ impl<'js> Context<'js> {
         self.response.clone()
     }
 
-    /// The response that was passed to the hook.
-    pub(crate) fn given_response(&self) -> Option<Class<'js, Response<'js>>> {
-        self.replaced.as_ref().or(self.response.as_ref()).cloned()
+    /// [`Response::misleads`] for the response that was passed to the hook.
+    pub(crate) fn misleads(&self, asked: &Asked) -> bool {
+        let given = self.replaced.as_ref().or(self.response.as_ref());
+        given.is_some_and(|given| given.borrow().misleads(asked))
     }
 
     /// The headers of the request, if JavaScript has accessed or replaced it.

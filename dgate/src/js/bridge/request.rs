@@ -504,21 +504,21 @@ impl<'js> Request<'js> {
     }
 
     /// `text()`
-    pub fn text(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Text)
+    pub fn text(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Text)
     }
     /// `json()`
-    pub fn json(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Json)
+    pub fn json(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Json)
     }
     /// `arrayBuffer()`
     #[qjs(rename = "arrayBuffer")]
-    pub fn array_buffer(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Buffer)
+    pub fn array_buffer(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Buffer)
     }
     /// `bytes()`
-    pub fn bytes(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Bytes)
+    pub fn bytes(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Bytes)
     }
 
     /// `clone()`
@@ -533,8 +533,8 @@ impl<'js> Request<'js> {
 /// The object as a request. Routers such as itty-router pass a `Proxy` of one to their handlers.
 fn request_in<'js>(object: &Object<'js>) -> Option<Class<'js, Request<'js>>> {
     match object.as_value().as_proxy() {
-        Some(proxy) => downcast(&proxy.target().ok()?),
-        None => downcast(object),
+        Some(proxy) => downcast(&proxy.target().ok()?).cloned(),
+        None => downcast(object).cloned(),
     }
 }
 

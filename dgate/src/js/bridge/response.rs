@@ -248,7 +248,7 @@ impl<'js> Response<'js> {
         response.set_body(
             &ctx,
             body,
-            Some(HeaderValue::from_static("application/json")),
+            Some(const { HeaderValue::from_static("application/json") }),
         )?;
         instance(&*vm(&ctx)?, |known| &known.response, response)
     }
@@ -377,21 +377,21 @@ impl<'js> Response<'js> {
     }
 
     /// `text()`
-    pub fn text(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Text)
+    pub fn text(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Text)
     }
     /// `json()`
-    pub fn json(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Json)
+    pub fn json(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Json)
     }
     /// `arrayBuffer()`
     #[qjs(rename = "arrayBuffer")]
-    pub fn array_buffer(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Buffer)
+    pub fn array_buffer(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Buffer)
     }
     /// `bytes()`
-    pub fn bytes(&mut self, ctx: Ctx<'js>) -> Result<Promise<'js>> {
-        self.body.read(&ctx, How::Bytes)
+    pub fn bytes(this: Own<'js, Self>, ctx: Ctx<'js>) -> Result<Promise<'js>> {
+        this.0.try_borrow_mut()?.body.read(&ctx, How::Bytes)
     }
 
     /// `clone()`
@@ -448,6 +448,6 @@ pub(crate) fn of_value<'js>(
 }
 
 /// The value as a response, if it is one.
-pub(crate) fn class_of<'js>(value: &Value<'js>) -> Option<Class<'js, Response<'js>>> {
+pub(crate) fn class_of<'a, 'js>(value: &'a Value<'js>) -> Option<&'a Class<'js, Response<'js>>> {
     raw::object(value).and_then(downcast)
 }

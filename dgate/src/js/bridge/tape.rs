@@ -7,6 +7,7 @@
 use super::budget::{Budget, Share};
 use super::coding::Coding;
 use bytes::Bytes;
+use dgate_core::layer::body_limit::check_buffered;
 use dgate_core::{Body, BoxError, Error, ErrorKind};
 use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
@@ -18,6 +19,35 @@ use std::task::{Context, Poll, Waker};
 
 /// An unread native body, which a message shares with its stream. `None` after one of them has taken it.
 pub(super) type Shared = Arc<Mutex<Option<Cursor>>>;
+
+/// The cursor of a message, until it is taken. Most messages never get a stream, and need no [`Shared`].
+pub(super) enum Unread {
+    Own(Option<Cursor>),
+    Shared(Shared),
+}
+
+impl Unread {
+    pub(super) fn with<R>(&mut self, access: impl FnOnce(&mut Option<Cursor>) -> R) -> R {
+        match self {
+            Self::Own(cursor) => access(cursor),
+            Self::Shared(shared) => access(&mut shared.lock()),
+        }
+    }
+
+    pub(super) fn take(&mut self) -> Option<Cursor> {
+        self.with(Option::take)
+    }
+
+    /// The same cursor for a stream.
+    pub(super) fn share(&mut self) -> Shared {
+        let shared = match self {
+            Self::Shared(shared) => return shared.clone(),
+            Self::Own(cursor) => Arc::new(Mutex::new(cursor.take())),
+        };
+        *self = Self::Shared(shared.clone());
+        shared
+    }
+}
 
 /// The message for a body that is no longer available.
 pub(super) const GONE: &str = "the body has been read or sent: call clone() before that, or make a new Request or Response with another body";
@@ -137,8 +167,8 @@ impl Tape {
         Ok(())
     }
 
-    /// Stores the next frame of the source, unless it has ended.
-    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+    /// Stores the next frame of the source, unless it has ended. With `stays`, the reader leaves it on the tape.
+    fn poll_source(&mut self, cx: &mut Context<'_>, stays: bool) -> Poll<Result<(), BoxError>> {
         let body = match &mut self.source {
             Input::Open(body) => body,
             Input::Ended => return Poll::Ready(Ok(())),
@@ -155,7 +185,7 @@ impl Tape {
         self.wake();
         match frame {
             None => {}
-            Some(Ok(frame)) => self.store(frame),
+            Some(Ok(frame)) => self.store(frame, stays),
             Some(Err(error)) => {
                 self.source = Input::Failed(ErrorKind::of(&error).unwrap_or(ErrorKind::Internal));
                 return Poll::Ready(Err(error.into_inner()));
@@ -164,8 +194,8 @@ impl Tape {
         Poll::Ready(Ok(()))
     }
 
-    fn store(&mut self, frame: Frame<Bytes>) {
-        let stays = self.keep || self.at_end > 1 || !self.stored.is_empty();
+    fn store(&mut self, frame: Frame<Bytes>, stays: bool) {
+        let stays = stays || self.keep || self.at_end > 1 || !self.stored.is_empty();
         let frame = match frame.into_data() {
             // A chunk of one byte can hold a whole buffer of the connection.
             Ok(data) if stays && !self.has_ended() => Ok(Bytes::copy_from_slice(&data)),
@@ -184,6 +214,17 @@ impl Tape {
             cursors: std::mem::take(&mut self.at_end),
             counted,
         });
+    }
+
+    fn bytes(&self) -> Option<Bytes> {
+        if !self.has_ended() || self.first > 0 {
+            return None;
+        }
+        if self.stored.len() == 1 {
+            return self.stored.front()?.frame.as_ref().ok().cloned();
+        }
+        let chunks = self.stored.iter().map(|s| s.frame.as_deref().ok());
+        Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat().into())
     }
 
     fn has_ended(&self) -> bool {
@@ -242,7 +283,7 @@ impl Cursor {
     /// Bytes of the module, which its engine counts.
     pub(super) fn made(bytes: Bytes) -> Self {
         let cursor = Self::on(Input::Ended, Side::Made);
-        cursor.tape.lock().store(Frame::data(bytes));
+        cursor.tape.lock().store(Frame::data(bytes), false);
         cursor
     }
 
@@ -274,15 +315,26 @@ impl Cursor {
 
     /// The whole body, if it is stored and has no trailers.
     pub(super) fn bytes(&self) -> Option<Bytes> {
-        let tape = self.tape.lock();
-        if !tape.has_ended() || tape.first > 0 {
-            return None;
+        self.tape.lock().bytes()
+    }
+
+    /// Stores the rest of the body, of at most `limit` bytes, and returns [`Self::bytes`]. The cursor does not move.
+    /// `None` at once if the body has a coding, or if a faster reader has dropped a part of it.
+    pub(super) fn poll_whole(
+        &self,
+        cx: &mut Context<'_>,
+        limit: u64,
+    ) -> Poll<Result<Option<Bytes>, Error>> {
+        let mut tape = self.tape.lock();
+        while tape.coding.is_none() && self.at >= tape.first {
+            check_buffered(tape.length - self.offset, limit)?;
+            if tape.has_ended() {
+                return Poll::Ready(Ok(tape.bytes()));
+            }
+            tape.make_room(self.sent)?;
+            std::task::ready!(tape.poll_source(cx, true)).map_err(Error::classify)?;
         }
-        if tape.stored.len() == 1 {
-            return tape.stored.front()?.frame.as_ref().ok().cloned();
-        }
-        let chunks = tape.stored.iter().map(|s| s.frame.as_deref().ok());
-        Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat().into())
+        Poll::Ready(Ok(None))
     }
 
     /// The decoded body for the module.
@@ -354,7 +406,7 @@ impl http_body::Body for Cursor {
         let mut tape = this.tape.lock();
         if this.at == tape.first + tape.stored.len() && !tape.has_ended() {
             tape.make_room(this.sent)?;
-            std::task::ready!(tape.poll_source(cx))?;
+            std::task::ready!(tape.poll_source(cx, false))?;
         }
         let Some(index) = this.at.checked_sub(tape.first) else {
             let cause = "the unread part of a cloned body exceeded `limits.memory`";

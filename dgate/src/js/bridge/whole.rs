@@ -9,6 +9,7 @@ use dgate_core::Error;
 use dgate_core::layer::body_limit::check_buffered;
 use http_body::Body as _;
 use http_body_util::BodyExt;
+use std::future::poll_fn;
 
 /// The result type of `text()` and the other reading methods.
 #[derive(Clone, Copy)]
@@ -31,30 +32,15 @@ impl How {
 }
 
 /// Reads and decodes a whole body of at most `limit` bytes within the budget.
-pub(super) async fn collect(
-    mut cursor: Cursor,
-    budget: Budget,
-    limit: u64,
-) -> Result<Bytes, Error> {
+pub(super) async fn collect(cursor: Cursor, budget: Budget, limit: u64) -> Result<Bytes, Error> {
     check_buffered(cursor.size_hint().lower(), limit)?;
     cursor.count(&budget);
+    if let Some(bytes) = poll_fn(|cx| cursor.poll_whole(cx, limit)).await? {
+        return Ok(bytes);
+    }
     // While this cursor exists, the tape stores and counts the frames.
     let start = cursor.clone();
-    let mut share = None;
-    if cursor.coding().is_some() {
-        share = Some(budget.share());
-    } else {
-        let mut length = 0;
-        while let Some(frame) = cursor.frame().await {
-            let frame = frame.map_err(Error::classify)?;
-            length += frame.data_ref().map_or(0, |data| data.len() as u64);
-            check_buffered(length, limit)?;
-        }
-        if let Some(bytes) = start.bytes() {
-            return Ok(bytes);
-        }
-        cursor = start.clone();
-    }
+    let mut share = cursor.coding().map(|_| budget.share());
     let (mut body, mut all) = (cursor.read(), BytesMut::new());
     while !body.is_end_stream()
         && let Some(frame) = body.frame().await

@@ -17,7 +17,7 @@ use crate::js::engine::operation::{Fail, Outcome, rejected};
 use crate::js::engine::vm::{Vm, vm};
 use bytes::Bytes;
 use dgate_core::exchange::WeakExchange;
-use dgate_core::{Body, Error, Target};
+use dgate_core::{Body, BoxError, BoxFuture, Error, Target};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use rquickjs::function::{Func, Opt};
@@ -27,6 +27,10 @@ use url::Url;
 
 /// Maximum number of redirects, as in the Fetch standard.
 const REDIRECTS: usize = 20;
+
+const ANY: HeaderValue = HeaderValue::from_static("*/*");
+const USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("DGate/", env!("CARGO_PKG_VERSION")));
 
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("heed", Func::from(heed))?;
@@ -101,6 +105,12 @@ struct Work {
     upgrade: Option<(WeakExchange, HeaderValue)>,
 }
 
+/// A request that is on its way.
+enum Sent {
+    Network(BoxFuture<std::result::Result<dgate_core::Response, BoxError>>),
+    Outside(BoxFuture<std::result::Result<dgate_core::Response, String>>),
+}
+
 impl Work {
     async fn run(mut self) -> Outcome {
         if self.url.scheme() == "data" {
@@ -109,7 +119,12 @@ impl Work {
         }
         let mut followed = 0;
         loop {
-            let response = match self.send().await {
+            let answer = match self.send() {
+                Ok(Sent::Network(answer)) => answer.await.map_err(|error| self.explain(error)),
+                Ok(Sent::Outside(answer)) => answer.await.map_err(Fail::type_error),
+                Err(fail) => Err(fail),
+            };
+            let response = match answer {
                 Ok(response) => response,
                 Err(fail) => return Outcome::Fail(fail),
             };
@@ -184,7 +199,8 @@ impl Work {
         Ok(())
     }
 
-    async fn send(&mut self) -> std::result::Result<dgate_core::Response, Fail> {
+    /// Not `async`, so that the future of a `fetch` needs no room for the request.
+    fn send(&mut self) -> std::result::Result<Sent, Fail> {
         let path = &self.url[url::Position::BeforePath..url::Position::AfterQuery];
         let body = std::mem::take(&mut self.body);
         let mut headers = self.headers.clone();
@@ -198,22 +214,14 @@ impl Work {
             .parse()
             .map_err(|_| Fail::type_error("fetch: the URL has no valid path"))?;
         *request.headers_mut() = headers;
-        let defaults = [
-            (header::ACCEPT, "*/*"),
-            (
-                header::USER_AGENT,
-                concat!("DGate/", env!("CARGO_PKG_VERSION")),
-            ),
-        ];
-        for (name, value) in defaults {
-            let entry = request.headers_mut().entry(name);
-            entry.or_insert(HeaderValue::from_static(value));
-        }
+        let headers = request.headers_mut();
+        headers.entry(header::ACCEPT).or_insert(ANY);
+        headers.entry(header::USER_AGENT).or_insert(USER_AGENT);
         let target = allowed(&self.url, &self.owner.module)?;
         if let Some(outside) = &self.owner.module.services.outside
             && let Some(answer) = outside.fetch(&self.url, &mut request)
         {
-            return answer.await.map_err(Fail::type_error);
+            return Ok(Sent::Outside(answer));
         }
         let client = &self.owner.module.services.client;
         let upgrade = self.upgrade.clone();
@@ -226,25 +234,28 @@ impl Work {
             }
             None => client.send_in(own, target, request),
         };
-        sent.await.map_err(|error| {
-            let error = Error::classify(error);
-            tracing::debug!(
-                exchange.id = self.owner.exchange().id(), trace_id = self.owner.exchange().trace(),
-                module = &*self.owner.module.name, origin = self.origin(), %error, "fetch failed"
-            );
-            Fail {
-                code: Some(error.code()),
-                ..Fail::type_error(format!(
-                    "fetch: {} {}: {}{}",
-                    self.method,
-                    self.origin(),
-                    error
-                        .cause_text()
-                        .unwrap_or_else(|| error.detail().to_owned()),
-                    self.permission(&error)
-                ))
-            }
-        })
+        Ok(Sent::Network(sent))
+    }
+
+    #[cold]
+    fn explain(&self, error: BoxError) -> Fail {
+        let error = Error::classify(error);
+        tracing::debug!(
+            exchange.id = self.owner.exchange().id(), trace_id = self.owner.exchange().trace(),
+            module = &*self.owner.module.name, origin = self.origin(), %error, "fetch failed"
+        );
+        Fail {
+            code: Some(error.code()),
+            ..Fail::type_error(format!(
+                "fetch: {} {}: {}{}",
+                self.method,
+                self.origin(),
+                error
+                    .cause_text()
+                    .unwrap_or_else(|| error.detail().to_owned()),
+                self.permission(&error)
+            ))
+        }
     }
 
     /// The origin for error messages. The whole URL may be the secret address of a webhook.

@@ -25,6 +25,8 @@ pub(crate) struct Call {
     exchange: Held,
     /// Set while a request handler runs.
     pub(crate) onward: Mutex<Option<Onward>>,
+    /// Whether `onward` was set at the start. Other hooks end without its lock.
+    is_handler: bool,
     /// Nanoseconds spent in the engine so far.
     pub(crate) spent: AtomicU64,
     /// Nanoseconds that the last entry took, including time without a core.
@@ -81,6 +83,7 @@ impl Call {
             id: NEXT.fetch_add(1, Relaxed),
             module,
             exchange,
+            is_handler: onward.is_some(),
             onward: Mutex::new(onward),
             took: AtomicU64::new(0),
             spent: AtomicU64::new(0),
@@ -104,8 +107,10 @@ impl Call {
     /// Records that the invocation has ended.
     pub(crate) fn close(&self) {
         self.closed.store(true, Relaxed);
-        let onward = self.onward.lock().take();
-        drop(onward);
+        if self.is_handler {
+            let onward = self.onward.lock().take();
+            drop(onward);
+        }
     }
 
     /// The exchange.

@@ -3,10 +3,11 @@
 //! The limits apply to CPU time. Reading it takes longer than a small hook, so a thread does it only if its last value
 //! is old, and after long entries.
 
+use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum age of a thread's value at the start of an entry. The CPU time since then is counted too.
 const FRESH: Duration = Duration::from_millis(1);
@@ -18,15 +19,14 @@ pub(crate) const SLOW: Duration = Duration::from_micros(200);
 const EXTRA: Duration = Duration::from_millis(5);
 
 thread_local! {
-    /// The last measured CPU time of this thread, and when it was read.
-    static KNOWN: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    /// When the CPU time of this thread was last read, and its value, in nanoseconds.
+    static KNOWN: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
 }
 
 /// The clock of an engine, as described at the top of this file. The engine's interrupt handler and the watchdog share
 /// it.
 pub(crate) struct Clock {
-    base: Instant,
-    /// Nanoseconds since `base`. 0 while no thread is in the engine.
+    /// The value of [`now`] at the start of the entry. 0 while no thread is in the engine.
     begun: AtomicU64,
     /// The running module, by its index in the group.
     index: AtomicUsize,
@@ -42,7 +42,6 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            base: Instant::now(),
             begun: AtomicU64::new(0),
             index: AtomicUsize::new(0),
             deadline: AtomicU64::new(0),
@@ -51,10 +50,6 @@ impl Clock {
             tripped: AtomicBool::new(false),
             watched: AtomicBool::new(false),
         })
-    }
-
-    fn now(&self) -> u64 {
-        nanos(self.base.elapsed())
     }
 
     /// Starts an entry with a time limit.
@@ -66,13 +61,12 @@ impl Clock {
 
     /// Sets the remaining time of the thread in the engine.
     pub(crate) fn arm(&self, budget: Duration) -> u64 {
-        let at = Instant::now();
+        let (now, budget) = (now(), nanos(budget));
         let cpu = match KNOWN.get() {
-            Some((before, cpu)) if at.duration_since(before) < FRESH => cpu,
-            _ => thread_time(at),
+            Some((before, cpu)) if now.saturating_sub(before) < nanos(FRESH) => cpu,
+            _ => thread_time(now),
         };
-        let (now, budget) = (nanos(at.duration_since(self.base)), nanos(budget));
-        self.cpu.store(nanos(cpu), Relaxed);
+        self.cpu.store(cpu, Relaxed);
         self.tripped.store(false, Relaxed);
         self.budget.store(budget, Relaxed);
         self.deadline.store(now.saturating_add(budget), Relaxed);
@@ -82,7 +76,7 @@ impl Clock {
     /// Whether the time is over. The engine asks every 0.2 ms of JavaScript, and native loops ask too. Time in which
     /// the thread only waited for a core does not count.
     pub(crate) fn over(&self) -> bool {
-        let now = self.now();
+        let now = now();
         if now < self.deadline.load(Relaxed) {
             return false;
         }
@@ -110,7 +104,7 @@ impl Clock {
 
     /// Whether the time may be over. Only the thread in the engine can tell, with [`Self::over`].
     pub(super) fn is_due(&self) -> bool {
-        self.now() >= self.deadline.load(Relaxed)
+        now() >= self.deadline.load(Relaxed)
     }
 
     pub(crate) fn is_watched(&self) -> bool {
@@ -128,7 +122,7 @@ impl Clock {
 
     /// The duration of the entry so far, and its CPU time.
     pub(crate) fn spent(&self) -> (Duration, Duration) {
-        let took = self.now().saturating_sub(self.begun.load(Relaxed));
+        let took = now().saturating_sub(self.begun.load(Relaxed));
         let spent = match took > nanos(SLOW) {
             true => took.min(self.on_core()),
             false => took,
@@ -137,7 +131,7 @@ impl Clock {
     }
 
     fn on_core(&self) -> u64 {
-        nanos(thread_time(Instant::now())).saturating_sub(self.cpu.load(Relaxed))
+        thread_time(now()).saturating_sub(self.cpu.load(Relaxed))
     }
 
     /// Ends the entry.
@@ -153,7 +147,7 @@ impl Clock {
     /// The current entry: its duration, and the index of its module.
     pub(crate) fn running(&self) -> Option<(Duration, usize)> {
         let begun = self.begun.load(Relaxed);
-        let took = Duration::from_nanos(self.now().saturating_sub(begun));
+        let took = Duration::from_nanos(now().saturating_sub(begun));
         (begun > 0).then(|| (took, self.index.load(Relaxed)))
     }
 }
@@ -162,13 +156,19 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// A clock in nanoseconds. Calculating with `Instant` costs more than reading the clock.
+fn read(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
+fn now() -> u64 {
+    read(ClockId::Monotonic)
+}
+
 /// The CPU time of this thread.
-fn thread_time(at: Instant) -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    let time = Duration::new(
-        u64::try_from(time.tv_sec).unwrap_or(0),
-        u32::try_from(time.tv_nsec).unwrap_or(0),
-    );
+fn thread_time(at: u64) -> u64 {
+    let time = read(ClockId::ThreadCPUTime);
     KNOWN.set(Some((at, time)));
     time
 }

@@ -91,6 +91,14 @@ impl<'js> Contexts<'js> {
     }
 }
 
+/// The bytes that the bodies of an engine take outside its heap.
+#[derive(Default)]
+pub(crate) struct Buffered {
+    pub(crate) bodies: AtomicUsize,
+    /// The windows of the decoders of uploads.
+    pub(crate) windows: AtomicUsize,
+}
+
 /// The functions of one module, in the order of [`Hook`].
 pub(crate) type HookFunctions<'js> = Vec<Option<Function<'js>>>;
 
@@ -132,10 +140,8 @@ pub(crate) struct Vm<'js> {
     /// Unhandled rejections.
     pub(crate) unhandled: RefCell<Vec<Rejection<'js>>>,
     /// Bytes of buffered bodies, and their lowest number since the last garbage collection for them.
-    pub(crate) buffered: Arc<AtomicUsize>,
+    pub(crate) buffered: Arc<Buffered>,
     pub(crate) collected: Cell<usize>,
-    /// Bytes in the windows of the decoders of uploads.
-    pub(crate) windows: Arc<AtomicUsize>,
     next: Cell<u64>,
     /// The last parsed URL and its text, because the modules of a slot often fetch the same URL.
     url: RefCell<Option<(Box<str>, Url)>>,
@@ -172,7 +178,6 @@ impl<'js> Vm<'js> {
             outbox: RefCell::default(),
             unhandled: RefCell::default(),
             buffered: Arc::default(),
-            windows: Arc::default(),
             collected: Cell::default(),
             next: Cell::default(),
             url: RefCell::default(),

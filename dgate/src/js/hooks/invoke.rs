@@ -99,7 +99,6 @@ impl JsModule {
             converted
         });
         let run = Run {
-            call: call.clone(),
             hook,
             is_copy: ctx.is_shadow(),
         };
@@ -109,11 +108,11 @@ impl JsModule {
             let wall = move || begun + timed.wall();
             let begin = beginning(move |ctx, vm| arguments.call(ctx, vm));
             return Either::Right(Box::pin(async move {
-                let theirs = group.clone();
+                let (theirs, own) = (group.clone(), call.clone());
                 let work =
                     move |thread| whole(theirs.slot_of_thread(thread), call, begun, begin, convert);
                 let result = group.threads().run(run.is_copy, wall, work).await;
-                run.end(result, begun.elapsed())
+                run.end(&own, result, begun.elapsed())
             }));
         }
         let slot = match self.slot(ctx, hook) {
@@ -122,48 +121,53 @@ impl JsModule {
                 let begun = begun.unwrap_or_else(Instant::now);
                 let begin = beginning(move |ctx, vm| arguments.call(ctx, vm));
                 return Either::Right(Box::pin(async move {
-                    let result = whole(soon, call, begun, begin, convert).await;
-                    run.end(result, begun.elapsed())
+                    let result = whole(soon, call.clone(), begun, begin, convert).await;
+                    run.end(&call, result, begun.elapsed())
                 }));
             }
             Err(failure) => {
                 let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
-                return Either::Left(ready(run.end(Err(failure), took)));
+                return Either::Left(ready(run.end(&call, Err(failure), took)));
             }
         };
         // The time in which another thread is still in the slot counts too.
         let begun = begun.or_else(|| slot.is_entered().then(Instant::now));
         let mut invocation = Invocation::since(slot, call, begun);
         match invocation.start(|ctx, vm| arguments.call(ctx, vm), convert) {
-            Start::Ended(result) => {
-                let took = invocation.age();
-                invocation.finish();
-                Either::Left(ready(run.end(result, took)))
-            }
+            Start::Ended(result) => Either::Left(ready(run.finish(invocation, result))),
             Start::Waits(convert) => Either::Right(Box::pin(async move {
                 let result = invocation.wait(convert).await;
-                let took = invocation.age();
-                invocation.finish();
-                run.end(result, took)
+                run.finish(invocation, result)
             })),
         }
     }
 }
 
 /// A run of a hook, for its metrics and its error.
+#[derive(Clone, Copy)]
 struct Run {
-    call: Arc<Call>,
     hook: Hook,
     is_copy: bool,
 }
 
 impl Run {
-    fn end<T>(self, result: Result<T, Failure>, took: Duration) -> Result<T, Error> {
+    fn count(self, call: &Call, is_ok: bool, took: Duration) {
         if !self.is_copy {
-            let metrics = &self.call.module.metrics;
-            metrics.ran(self.hook, result.is_ok(), took);
+            call.module.metrics.ran(self.hook, is_ok, took);
         }
-        result.map_err(|failure| self.call.error(self.hook, failure))
+    }
+
+    fn end<T>(self, call: &Call, result: Result<T, Failure>, took: Duration) -> Result<T, Error> {
+        self.count(call, result.is_ok(), took);
+        result.map_err(|failure| call.error(self.hook, failure))
+    }
+
+    /// Like [`Self::end`], and finishes the invocation. Only a failure needs the call after that.
+    fn finish<T>(self, invocation: Invocation, result: Result<T, Failure>) -> Result<T, Error> {
+        self.count(invocation.call(), result.is_ok(), invocation.age());
+        let result = result.map_err(|failure| (invocation.call().clone(), failure));
+        invocation.finish();
+        result.map_err(|(call, failure)| call.error(self.hook, failure))
     }
 }
 

@@ -77,7 +77,7 @@ impl<'js> Finished<'_, 'js> {
         let mut context = self.context.borrow_mut();
         let returned = raw::object(&value).and_then(downcast::<JsRequest>);
         let chosen = match returned {
-            Some(request) => request,
+            Some(request) => request.clone(),
             None if value.is_undefined() || value.is_null() => {
                 if let (false, Some(untouched)) = (self.keep, context.untouched()) {
                     let (headers, body) = untouched.take();
@@ -110,7 +110,7 @@ impl<'js> Finished<'_, 'js> {
     /// Nothing returned: the response in the context. A `Response`: this response.
     pub(super) fn response(&self, value: Value<'js>, asked: &Asked) -> rquickjs::Result<Changed> {
         let chosen = match class_of(&value) {
-            Some(response) => response,
+            Some(response) => response.clone(),
             None if value.is_undefined() || value.is_null() => self
                 .context
                 .borrow()
@@ -118,8 +118,7 @@ impl<'js> Finished<'_, 'js> {
                 .ok_or(rquickjs::Error::Unknown)?,
             None => return Err(self.wrong("responseModifier must return a Response or nothing")),
         };
-        let given = self.context.borrow().given_response();
-        let misled = given.is_some_and(|given| given.borrow().misleads(asked));
+        let misled = self.context.borrow().misleads(asked);
         let mut chosen = chosen.borrow_mut();
         if chosen.is_given() {
             let (status, headers, body) = chosen.give_back(self.ctx, self.vm, asked, self.keep)?;

@@ -125,6 +125,10 @@ impl Invocation {
         }
     }
 
+    pub(crate) fn call(&self) -> &Arc<Call> {
+        &self.call
+    }
+
     /// When the invocation began. Without `begun`, the first call must directly follow the first entry.
     fn beginning(&mut self) -> Instant {
         let took = Duration::from_nanos(self.call.took.load(Relaxed));
