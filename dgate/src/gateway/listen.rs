@@ -160,7 +160,7 @@ impl Handler for Proxy {
     }
 
     fn header_case(&self) -> HeaderCase {
-        self.gateway.settings().header_case
+        self.gateway.0.edge.settings.load().header_case
     }
 
     fn max_http2_streams(&self) -> u32 {

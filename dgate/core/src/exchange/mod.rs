@@ -11,6 +11,7 @@ mod id;
 mod interim;
 mod notes;
 mod observer;
+mod rare;
 mod recording;
 mod shadow;
 mod sharing;
@@ -37,6 +38,7 @@ use crate::target::Target;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
+use rare::Rare;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
@@ -82,7 +84,7 @@ struct Inner {
     /// The time that the request has waited for concurrency limits, in microseconds.
     queued: AtomicU64,
     /// An error that is already a response.
-    failure: OnceLock<Mutex<Option<Error>>>,
+    failure: Rare<Error>,
     notes: notes::Notes,
     route: OnceLock<Arc<RouteInfo>>,
     params: OnceLock<Params>,
@@ -94,8 +96,8 @@ struct Inner {
     identity: OnceLock<Arc<Identity>>,
     guest: OnceLock<Arc<Identity>>,
     hidden: Mutex<Hidden>,
-    target: Mutex<Option<Target>>,
-    upgrade: Mutex<Option<OnUpgrade>>,
+    target: Rare<Target>,
+    upgrade: Rare<OnUpgrade>,
     left: OnceLock<watch::Sender<bool>>,
     vars: Mutex<http::Extensions>,
     state: Mutex<serde_json::Map<String, serde_json::Value>>,
@@ -218,6 +220,11 @@ impl Exchange {
 
     /// A new exchange with an existing id, which must be visible ASCII.
     pub fn with_id(id: HeaderValue, client: Client) -> Self {
+        Self::with_trace(id, client, None)
+    }
+
+    /// Like [`Self::with_id`], with the id of a trace.
+    pub(crate) fn with_trace(id: HeaderValue, client: Client, trace: Option<[u8; 32]>) -> Self {
         Self(Arc::new(Inner {
             id,
             started: Instant::now(),
@@ -230,8 +237,8 @@ impl Exchange {
             buffer_limit_is_fixed: AtomicBool::new(false),
             max_body: AtomicU64::new(u64::MAX),
             queued: AtomicU64::new(0),
-            failure: OnceLock::new(),
-            notes: notes::Notes::default(),
+            failure: Rare::none(),
+            notes: notes::Notes::new(trace),
             route: OnceLock::new(),
             params: OnceLock::new(),
             replaced: OnceLock::new(),
@@ -241,8 +248,8 @@ impl Exchange {
             identity: OnceLock::new(),
             guest: OnceLock::new(),
             hidden: Mutex::default(),
-            target: Mutex::new(None),
-            upgrade: Mutex::new(None),
+            target: Rare::none(),
+            upgrade: Rare::none(),
             left: OnceLock::new(),
             vars: Mutex::new(http::Extensions::new()),
             state: Mutex::new(serde_json::Map::new()),
@@ -281,7 +288,7 @@ impl Exchange {
         if !extensions.is_empty()
             && let Some(upgrade) = extensions.remove::<OnUpgrade>()
         {
-            *self.0.upgrade.lock() = Some(upgrade);
+            self.0.upgrade.set(Some(upgrade));
         }
     }
 
@@ -458,15 +465,15 @@ impl Exchange {
     }
     /// Sets the target of the next attempt instead of asking the load balancer.
     pub fn set_target(&self, target: Option<Target>) {
-        *self.0.target.lock() = target;
+        self.0.target.set(target);
     }
     /// Whether the next attempt has a target.
     pub(crate) fn has_target(&self) -> bool {
-        self.0.target.lock().is_some()
+        self.0.target.is_some()
     }
     /// Takes the target of the next attempt.
     pub fn take_target(&self) -> Option<Target> {
-        self.0.target.lock().take()
+        self.0.target.take()
     }
     /// Replaces the request headers for one attempt. Call it in `fetch_upstream`.
     pub fn set_attempt_headers(&self, headers: HeaderMap) {
@@ -503,20 +510,20 @@ impl Exchange {
     /// Moves the pending upgrade to another exchange.
     pub(crate) fn pass_upgrade(&self, other: &Self) {
         if let Some(upgrade) = self.take_upgrade() {
-            *other.0.upgrade.lock() = Some(upgrade);
+            other.0.upgrade.set(Some(upgrade));
         }
     }
     /// Takes the client's side of a pending upgrade. Only the upstream client calls it.
     pub fn take_upgrade(&self) -> Option<OnUpgrade> {
-        self.0.upgrade.lock().take()
+        self.0.upgrade.take()
     }
     /// The client's side of a pending upgrade, which stays in the exchange.
     pub(crate) fn pending_upgrade(&self) -> Option<OnUpgrade> {
-        self.0.upgrade.lock().clone()
+        self.0.upgrade.cloned()
     }
     /// Whether the request asks for an upgrade that the listener supports.
     pub fn wants_upgrade(&self) -> bool {
-        self.0.upgrade.lock().is_some()
+        self.0.upgrade.is_some()
     }
     /// Typed values that layers and plugins share. Hold the guard only briefly.
     pub fn vars(&self) -> parking_lot::MutexGuard<'_, http::Extensions> {
@@ -533,11 +540,11 @@ impl Exchange {
     }
     /// Keeps an error that has become a response.
     pub(crate) fn set_failure(&self, error: Error) {
-        *self.0.failure.get_or_init(Default::default).lock() = Some(error);
+        self.0.failure.set(Some(error));
     }
     /// Takes the error that has become a response.
     pub(crate) fn take_failure(&self) -> Option<Error> {
-        self.0.failure.get()?.lock().take()
+        self.0.failure.take()
     }
     /// Records that [`Self::vars`] contains a hook for the end of the stack.
     pub(crate) fn set_hooked(&self) {

@@ -19,6 +19,15 @@ pub(super) struct Notes {
     counts_consumer: AtomicBool,
 }
 
+impl Notes {
+    pub(super) fn new(trace: Option<[u8; 32]>) -> Self {
+        Self {
+            trace,
+            ..Self::default()
+        }
+    }
+}
+
 /// An endpoint, as the log names it.
 pub(crate) trait Destination: Send + Sync {
     /// Appends the name. `configured` is false for a URL from a hook, whose path may contain a secret.
@@ -46,15 +55,6 @@ impl Exchange {
     #[doc(hidden)]
     pub fn trace(&self) -> Option<&str> {
         std::str::from_utf8(self.0.notes.trace.as_ref()?).ok()
-    }
-
-    /// Sets the trace id of a new exchange.
-    #[inline]
-    pub(crate) fn with_trace(mut self, id: Option<[u8; 32]>) -> Self {
-        if let Some(inner) = Arc::get_mut(&mut self.0) {
-            inner.notes.trace = id;
-        }
-        self
     }
 
     /// Lets the exchange count in `dgate_consumer_requests_total`.

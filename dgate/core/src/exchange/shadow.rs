@@ -86,9 +86,8 @@ impl Exchange {
             connection: None,
             ..self.0.client.clone()
         };
-        let mut copy = Self::with_id(self.0.id.clone(), client);
+        let mut copy = Self::with_trace(self.0.id.clone(), client, self.trace_id());
         let (from, to) = (&self.0, copy.unshared());
-        to.notes.trace = from.notes.trace;
         to.identity = from.identity.clone();
         to.guest = from.guest.clone();
         to.shadow = Box::new(Shadow {
@@ -110,7 +109,7 @@ impl Exchange {
         to.buffer_limit_is_fixed = from.buffer_limit_is_fixed.load(Relaxed).into();
         to.max_body = from.max_body.load(Relaxed).into();
         to.hidden = from.hidden.lock().clone().into();
-        to.target = from.target.lock().clone().into();
+        to.target.set(from.target.cloned());
         to.vars = from.vars.lock().clone().into();
         to.state = from.state.lock().clone().into();
         copy

@@ -50,7 +50,14 @@ impl Via {
     pub fn process() -> &'static Self {
         static PROCESS: LazyLock<Via> = LazyLock::new(|| {
             let name = format!("dgate-{:08x}", fastrand::u32(..));
-            Via::new(&name).expect("letters, a dash and hex digits are a token")
+            // Static values have no reference count, which all workers would write for each message.
+            let value = |version| HeaderValue::from_static(format!("{version}{name}").leak());
+            Via {
+                name: value(""),
+                h1: value("1.1 "),
+                h2: value("2.0 "),
+                h3: value("3.0 "),
+            }
         });
         &PROCESS
     }

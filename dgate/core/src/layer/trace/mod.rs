@@ -207,7 +207,7 @@ fn identify(
     inspect(parent, is_inherited);
     let trace_id = parent.as_bytes().get(3..35);
     let trace_id = trace_id.and_then(|id| id.try_into().ok());
-    Exchange::with_id(id, client).with_trace(trace_id)
+    Exchange::with_trace(id, client, trace_id)
 }
 
 /// A new trace that is not sampled.
