@@ -35,6 +35,7 @@ pub use dgate_core::*;
 #[path = "../core/src/fuzz.rs"]
 pub mod fuzz;
 
+mod blocking;
 pub mod config;
 mod input;
 pub mod resource;

@@ -181,7 +181,7 @@ async fn publish(
         .await
         .map_err(Failure::of_storage)?;
     if let Some(log) = acme.control.ledger().log().cloned() {
-        let _ = tokio::task::spawn_blocking(move || log.spread()).await;
+        let _ = crate::blocking::spawn_blocking(move || log.spread()).await;
     }
     Ok(())
 }

@@ -290,7 +290,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
     ) -> Result<(), BoxError> {
         let record = Record::new(id, serde_json::to_value(value)?, expires_at.map(Into::into));
         let (store, collection) = (PluginRecords(self.ledger.clone()), self.collection);
-        tokio::task::spawn_blocking(move || store.put(collection, record)).await?
+        crate::blocking::spawn_blocking(move || store.put(collection, record)).await?
     }
 
     /// Like [`Self::put`], but [`Self::get`] returns the previous value until the write has ended. The ledger announces a
@@ -314,7 +314,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Table<T> {
             self.collection,
             id.to_owned(),
         );
-        tokio::task::spawn_blocking(move || store.delete(collection, &id)).await?
+        crate::blocking::spawn_blocking(move || store.delete(collection, &id)).await?
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) async fn off_the_runtime<T: Send + 'static, E: Send + 'static>(
 where
     Refusal: From<E>,
 {
-    match tokio::task::spawn_blocking(work).await {
+    match crate::blocking::spawn_blocking(work).await {
         Ok(result) => result.map_err(Refusal::from),
         Err(_) => Err(Refusal::internal("the call failed: see the log")),
     }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 use super::simulation::scheduler;
+use futures_util::FutureExt;
 use std::io;
 use tokio::sync::oneshot;
 
@@ -20,7 +21,8 @@ pub(super) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
     if scheduler::is_running() {
         return scheduler::spawn(scheduler::node(), work);
     }
-    tokio::spawn(work);
+    // Boxed, so that tokio compiles one type of task.
+    tokio::spawn(work.boxed());
 }
 
 /// Starts a task that ends with its owner.
@@ -45,5 +47,5 @@ pub(super) async fn blocking<T: Send + 'static>(
     if scheduler::is_running() {
         return scheduler::blocking(work).await.map_err(io::Error::other);
     }
-    Ok(tokio::task::spawn_blocking(work).await?)
+    Ok(crate::blocking::spawn_blocking(work).await?)
 }

@@ -69,7 +69,7 @@ impl ModuleStores {
     async fn write(&self, entry: Entry) -> Result<Applied, StoreError> {
         let ledger = self.0.clone();
         let write = move || write_documents(&ledger, entry);
-        match tokio::task::spawn_blocking(write).await {
+        match crate::blocking::spawn_blocking(write).await {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(rejection)) => Err(refused(rejection)),
             Err(_) => Err(StoreError::new("unavailable", "the write failed")),
@@ -169,7 +169,7 @@ impl StateStore for ModuleStores {
                 owner: None,
             })
         };
-        let page = match tokio::task::spawn_blocking(read).await {
+        let page = match crate::blocking::spawn_blocking(read).await {
             Ok(page) => page.map_err(unread)?,
             Err(_) => return Err(StoreError::new("unavailable", "the read failed")),
         };
@@ -183,7 +183,7 @@ impl StateStore for ModuleStores {
         let Some(log) = self.0.log().cloned() else {
             return Ok(());
         };
-        match tokio::task::spawn_blocking(move || log.catch_up()).await {
+        match crate::blocking::spawn_blocking(move || log.catch_up()).await {
             Ok(done) => done.map_err(refused),
             Err(_) => Err(StoreError::new("unavailable", "the read failed")),
         }

@@ -331,9 +331,10 @@ impl Server {
             self.drain.force();
         }
         let workers = std::mem::take(&mut self.workers);
-        let _ =
-            tokio::task::spawn_blocking(move || workers.into_iter().for_each(|w| drop(w.join())))
-                .await;
+        let _ = crate::blocking::spawn_blocking(move || {
+            workers.into_iter().for_each(|w| drop(w.join()))
+        })
+        .await;
     }
 }
 

@@ -154,7 +154,7 @@ impl Watch {
             tokio::time::sleep(INTERVAL).await;
             let mut now = self.read.clone();
             // A network file system may block, and signals must still work.
-            let look = tokio::task::spawn_blocking(move || {
+            let look = crate::blocking::spawn_blocking(move || {
                 now.iter_mut().for_each(|(path, new)| *new = stamp(path));
                 now
             });

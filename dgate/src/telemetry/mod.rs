@@ -18,6 +18,7 @@ mod variables;
 pub(crate) use settings::Settings;
 
 use crate::admin::MetricSource;
+use crate::blocking::spawn_blocking;
 use crate::config::Signal;
 use account::{Account, Loss};
 use dgate_core::timeline::Trace;
@@ -27,7 +28,7 @@ use sender::{PATIENCE, Plan, Sender};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 /// A running export. Dropping it ends its tasks, and loses what waits.

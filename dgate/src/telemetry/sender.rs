@@ -160,7 +160,7 @@ impl Sender {
         let (collector, shared) = (export.collector.clone(), settings.clone());
         let client = self.client.take();
         // The Admin API shares the thread of this task.
-        let prepare = tokio::task::spawn_blocking(move || {
+        let prepare = crate::blocking::spawn_blocking(move || {
             let client = client.map_or_else(|| collector.client(), Ok)?;
             let body = collector.body(batch.request(&shared.resource))?;
             Ok::<_, BoxError>((client, body))

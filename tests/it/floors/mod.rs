@@ -58,7 +58,7 @@ const CORE: &[&[&str]] = &[
 
 /// All of these are above the core.
 const GATEWAY: &[&[&str]] = &[
-    &["input", "resource", "config"],
+    &["blocking", "input", "resource", "config"],
     &["js"],
     &["snapshot"],
     &["store", "ledger"],

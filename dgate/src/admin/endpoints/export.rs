@@ -55,7 +55,8 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static>(
     pieces: impl Iterator<Item = Result<T, LedgerError>> + Send + 'static,
 ) -> Body {
     Body::from_stream(stream::try_unfold(pieces, |mut pieces| async move {
-        let (piece, pieces) = tokio::task::spawn_blocking(move || (pieces.next(), pieces)).await?;
+        let (piece, pieces) =
+            crate::blocking::spawn_blocking(move || (pieces.next(), pieces)).await?;
         let piece = piece
             .transpose()
             .inspect_err(|error| tracing::error!(%error, "an export or a backup was aborted"))?;

@@ -287,7 +287,7 @@ pub(super) async fn delete(call: Call<DeleteQuery>) -> Answer {
     if applied.unlisted {
         let ledger = shared.gateway.control().ledger().clone();
         // The change is made, whatever happens here.
-        let _ = tokio::task::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;
+        let _ = crate::blocking::spawn_blocking(move || ledger.remove_deleted(REMOVAL)).await;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -1,13 +1,21 @@
 //! Formats changes for people: `+` for created, `-` for deleted and `~` for changed resources.
 
 use serde_json::Value;
-use similar::{ChangeTag, TextDiff};
+use similar::algorithms::{Capture, Compact, Replace, myers};
+use similar::{ChangeTag, DiffOp, DiffableStr, group_diff_ops};
 
 use super::output::{Paint, harmless};
 use crate::config::to_yaml;
 
 /// Number of unchanged lines around a change.
 const CONTEXT: usize = 2;
+
+/// The groups of changed lines. `TextDiff` gives the same, but compiles five more algorithms into the binary.
+fn hunks(before: &[&str], after: &[&str]) -> Vec<Vec<DiffOp>> {
+    let mut found = Compact::new(Replace::new(Capture::new()), before, after);
+    let Ok(()) = myers::diff(&mut found, before, 0..before.len(), after, 0..after.len());
+    group_diff_ops(found.into_inner().into_inner().into_ops(), CONTEXT)
+}
 
 /// Formats each change as one line.
 pub(super) fn list(changes: &Value, paint: Paint) -> String {
@@ -53,13 +61,13 @@ fn lines(before: &Value, after: &Value, paint: Paint) -> String {
         }
     };
     let (before, after) = (yaml(before), yaml(after));
-    let diff = TextDiff::from_lines(&before, &after);
+    let (before, after) = (before.tokenize_lines(), after.tokenize_lines());
     let mut text = String::new();
-    for (at, group) in diff.grouped_ops(CONTEXT).iter().enumerate() {
+    for (at, group) in hunks(&before, &after).iter().enumerate() {
         if at > 0 {
             text += "    …\n";
         }
-        for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
+        for change in group.iter().flat_map(|op| op.iter_changes(&before, &after)) {
             let sign = match change.tag() {
                 ChangeTag::Insert => '+',
                 ChangeTag::Delete => '-',

@@ -52,7 +52,7 @@ impl Invocation {
         // The whole invocation moves. If the client disconnects, it is dropped after the entry, before the turn.
         let stage = std::mem::replace(&mut self.stage, Stage::Moved);
         let (mut moved, index) = (self.take(stage), worker());
-        let ended = tokio::task::spawn_blocking(move || {
+        let ended = crate::blocking::spawn_blocking(move || {
             // The thread belongs to the runtime of this worker.
             enter_worker(index);
             let result = entry(&mut moved);
