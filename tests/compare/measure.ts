@@ -98,6 +98,7 @@ async function instructions(it: Run, requests: number, profiles: string): Promis
   const file = (n: number) => join(site.folder, `callgrind.out.${n}`);
   const total = (n: number) => Number(readFileSync(file(n), "utf8").match(/^totals: (\d+)/m)?.[1]);
   mkdirSync(profiles, { recursive: true });
+  copyFileSync(file(1), join(profiles, `${scenario.name}.start.callgrind`));
   copyFileSync(file(3), join(profiles, `${scenario.name}.callgrind`));
   return { figures: { instructions: (total(3) - total(2)) / requests } };
 }
