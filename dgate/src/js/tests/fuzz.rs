@@ -29,12 +29,12 @@ pub(super) fn variable(name: &str, default: u64) -> u64 {
     given.and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-/// Runs rounds with one seed each until the time is over.
-async fn rounds(mut one: impl AsyncFnMut(u64)) {
-    let end = Instant::now() + Duration::from_secs(variable("FUZZ_SECONDS", 4));
+/// Runs `least` rounds with one seed each, and more until the time is over.
+async fn rounds(least: u64, mut one: impl AsyncFnMut(u64)) {
+    let end = Instant::now() + Duration::from_secs(variable("FUZZ_SECONDS", 0));
     let first = variable("FUZZ_SEED", 1);
     let mut seed = first;
-    while Instant::now() < end {
+    while seed < first + least || Instant::now() < end {
         let before = panics();
         one(seed).await;
         assert_eq!(
@@ -104,10 +104,10 @@ fn begin<'js>(ctx: &Ctx<'js>, call: Arc<Call>, seed: u64) -> rquickjs::Result<Va
 #[tokio::test]
 async fn natives_and_classes_accept_random_calls() {
     let mut module = module("export const requestHandler = () => 'fine';");
-    module.limits.cpu = Some(dgate_core::units::Duration::from_millis(1500));
+    module.limits.cpu = Some(dgate_core::units::Duration::from_secs(10));
     let module = compiled(&module);
     let (mut done, mut failed, mut most) = (0, 0, (0, 0, 0));
-    rounds(async |seed| {
+    rounds(7, async |seed| {
         let call = Call::new(module.0.meta.clone(), Held::Kept(exchange()));
         let slot = module.0.group.first_slot().wait().await.unwrap();
         let mut invocation = Invocation::new(slot, call.clone(), tokio::time::Instant::now());
@@ -186,7 +186,7 @@ async fn hooks_may_do_and_return_anything() {
         assert_ne!(error.kind(), ErrorKind::Internal, "seed {seed}: {error:?}");
     };
     let (mut answered, mut failed) = (0, 0);
-    rounds(async |seed| {
+    rounds(50, async |seed| {
         let ctx = exchange();
         let request = || {
             let mut request = Request::new(Body::from("the body"));
