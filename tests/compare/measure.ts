@@ -88,12 +88,13 @@ async function changes(it: Run, kind: keyof typeof NUMBERED): Promise<Result> {
 /** Subtracts a short load from a long one, so that the new connections and their handshakes do not count. */
 async function instructions(it: Run, requests: number, profiles: string): Promise<Result> {
   const { site, scenario, server, loadCore } = it;
-  const dump = ["vgdb", `--vgdb-prefix=${site.folder}/vgdb`, `--pid=${server.pid}`, "dump"];
+  const vgdb = ["vgdb", `--vgdb-prefix=${site.folder}/vgdb`, `--pid=${server.pid}`];
+  if (scenario.fn) await run([...vgdb, "instrumentation", "on"], loadCore, site.folder, 60);
   const short = 8 * CONNECTIONS;
   // Each dump writes the next file, and sets the counters to zero. The first load is the warm-up.
   for (const count of [short, short, short + requests]) {
     await send(it, forRequests(site, scenario, count), CALLGRIND.timeout);
-    await run(dump, loadCore, site.folder, 60);
+    await run([...vgdb, "dump"], loadCore, site.folder, 60);
   }
   const file = (n: number) => join(site.folder, `callgrind.out.${n}`);
   const total = (n: number) => Number(readFileSync(file(n), "utf8").match(/^totals: (\d+)/m)?.[1]);
@@ -107,6 +108,8 @@ function command(gateway: Gateway, site: Site, scenario: Scenario, { binary, cal
   if (gateway !== "DGate") return PEERS[gateway](site, scenario);
   if (!callgrind) return dgate(binary, site, scenario);
   const options = ["-q", "--tool=callgrind", "--callgrind-out-file=callgrind.out", `--vgdb-prefix=${site.folder}/vgdb`];
+  // On a slow machine, counting would exceed the fixed time limit for loading a module.
+  if (scenario.fn) options.push("--instr-atstart=no");
   return ["valgrind", ...options, ...dgate(binary, site, scenario, CALLGRIND.limits)];
 }
 
