@@ -75,7 +75,6 @@ pub(crate) use wire::Change;
 
 use crate::config::ClusterConfig;
 use crate::control::Control;
-use crate::resource::State;
 use log::LogStore;
 use machine::Machine;
 use parking_lot::Mutex;
@@ -83,8 +82,8 @@ use peers::Peers;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 use times::Times;
 use tls::Trust;
@@ -132,8 +131,6 @@ pub(crate) struct Cluster {
     listing: Mutex<Option<survey::Listing>>,
     /// The last committed entry that another node has reported.
     committed: AtomicU64,
-    /// A state with its hash.
-    hash: Mutex<(Weak<State>, String)>,
     leader_changes: AtomicU64,
     /// Set from the signal that ends the process.
     stopping: AtomicBool,
@@ -205,7 +202,6 @@ impl Cluster {
             receiving: tokio::sync::Mutex::default(),
             listing: Mutex::default(),
             committed: AtomicU64::new(0),
-            hash: Mutex::default(),
             leader_changes: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             stopped: AtomicBool::new(false),

@@ -5,7 +5,6 @@ use super::survey::PeerView;
 use super::wire::NodeStatus;
 use super::{Cluster, clock};
 use serde_json::{Value as Json, json};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Cluster {
@@ -27,13 +26,6 @@ impl Cluster {
         let rival = self.rival_address();
         let contacts = self.hints.lock().answering();
         let state = self.control.ledger().committed();
-        let state_hash = {
-            let mut hash = self.hash.lock();
-            if !std::ptr::eq(hash.0.as_ptr(), &*state) {
-                *hash = (Arc::downgrade(&state), state.hash());
-            }
-            hash.1.clone()
-        };
         NodeStatus {
             id: self.id,
             member: self.me.clone(),
@@ -41,7 +33,7 @@ impl Cluster {
             role: role.to_owned(),
             term,
             applied_revision: state.revision(),
-            state_hash,
+            state_hash: state.hash(),
             applied: position.applied.map_or(0, |place| place.index),
             removed: position.removed(),
             time: clock::now(),

@@ -16,7 +16,6 @@ use super::call::{Answer, Call};
 use super::problem::Refusal;
 use super::{LogRing, Status};
 use crate::gateway::DGate;
-use crate::resource::State;
 use crate::store::{DiskStatus, StoreError};
 use axum::response::IntoResponse;
 use dgate_core::content::list_items;
@@ -27,7 +26,7 @@ use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use recorder::Recorder;
 use std::io::Write;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use text::Format;
 
@@ -40,8 +39,8 @@ pub struct Metrics(Option<Arc<Installed>>);
 
 struct Installed {
     recorder: Arc<Recorder>,
-    /// The last state with its hash. A scrape holds the lock, because it sets the series that it then reads.
-    scraping: Mutex<(Weak<State>, String)>,
+    /// A scrape holds the lock, because it sets the series that it then reads.
+    scraping: Mutex<()>,
 }
 
 static INSTALLED: OnceLock<Option<Arc<Installed>>> = OnceLock::new();
@@ -93,8 +92,8 @@ pub(super) async fn render(Call { shared, head, .. }: Call) -> Answer {
     // Thousands of routes take a while, and `/healthz` must not wait for them.
     let body = off_the_runtime(move || {
         let text = {
-            let mut hashed = installed.scraping.lock();
-            publish(&shared.gateway, &shared.status, &shared.logs, &mut hashed);
+            let _scraping = installed.scraping.lock();
+            publish(&shared.gateway, &shared.status, &shared.logs);
             text::write(&installed.recorder, format)
         };
         if !gzip {
@@ -127,7 +126,7 @@ fn quality(headers: &HeaderMap, header: HeaderName, name: &str) -> Option<f32> {
 }
 
 /// Sets all values that requests do not set.
-fn publish(gateway: &DGate, status: &Status, logs: &LogRing, hashed: &mut (Weak<State>, String)) {
+fn publish(gateway: &DGate, status: &Status, logs: &LogRing) {
     let control = gateway.control();
     dgate_core::metrics::publish();
     crate::server::publish_metrics();
@@ -152,11 +151,8 @@ fn publish(gateway: &DGate, status: &Status, logs: &LogRing, hashed: &mut (Weak<
     }
     let state = control.state();
     rollouts::publish(&state);
-    if !std::ptr::eq(hashed.0.as_ptr(), &*state) {
-        *hashed = (Arc::downgrade(&state), state.hash());
-    }
     let revision = state.revision().to_string();
-    gauge!("dgate_config_info", "revision" => revision, "state_hash" => hashed.1.clone()).set(1);
+    gauge!("dgate_config_info", "revision" => revision, "state_hash" => state.hash()).set(1);
     gauge!("dgate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
     let has_reloaded = status.reload.lock().is_none();
     gauge!("dgate_config_last_reload_successful").set(u8::from(has_reloaded));

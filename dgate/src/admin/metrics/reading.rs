@@ -43,8 +43,8 @@ impl Source {
         let Some(Metrics(Some(installed))) = Metrics::installed() else {
             return all;
         };
-        let mut hashed = installed.scraping.lock();
-        publish(&self.gateway, &self.status, &self.logs, &mut hashed);
+        let _scraping = installed.scraping.lock();
+        publish(&self.gateway, &self.status, &self.logs);
         for (key, value) in installed.recorder.scrape() {
             let known = catalog::find(key.name());
             let is_total = known.is_some_and(|metric| metric.kind == "counter");

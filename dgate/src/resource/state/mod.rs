@@ -1,5 +1,6 @@
 //! The configuration resources of one revision. Only `control` changes it.
 
+mod hash;
 mod owner;
 mod rollouts;
 
@@ -11,14 +12,11 @@ use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use sha2::{Digest, Sha256};
+use sha2::Sha256;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use time::OffsetDateTime;
-
-/// The number of bytes that the state hash collects before it hashes them.
-const HASHED_AT_ONCE: usize = 8 << 10;
 
 /// The key for digests of sensitive values in the state hash. Without it, nobody can verify guesses against the hash.
 #[derive(Clone, Default)]
@@ -37,6 +35,8 @@ pub struct State {
     resources: SharedMap<Key, Arc<Stored>>,
     rollouts: Arc<BTreeMap<u64, Arc<Rollout>>>,
     digest_key: DigestKey,
+    /// Whatever adds, replaces or removes a resource must update them.
+    checkpoints: hash::Checkpoints,
 }
 
 /// Digests of a resource as last declared in a configuration file, under the key of the state. They show whether the
@@ -179,29 +179,6 @@ impl State {
         self.resources.iter()
     }
 
-    /// SHA-256 in hex over the canonical JSON (RFC 8785) of all resources in key order. Each has its kind and its
-    /// declared fields. Sensitive fields are replaced by an HMAC-SHA-256 under the digest key. Equal hashes mean equal
-    /// configurations on gateways with the same digest key, or without sensitive fields.
-    pub fn hash(&self) -> String {
-        let mut hash = Sha256::new();
-        // The texts are scattered in memory. Short loops let the processor load several of them at once.
-        let texts: Vec<&str> = self.resources.values().map(|s| &*s.canonical).collect();
-        let mut block = vec![b'['];
-        for (at, text) in texts.iter().enumerate() {
-            if at > 0 {
-                block.push(b',');
-            }
-            block.extend_from_slice(text.as_bytes());
-            if block.len() >= HASHED_AT_ONCE {
-                hash.update(&block);
-                block.clear();
-            }
-        }
-        block.push(b']');
-        hash.update(&block);
-        HEXLOWER.encode(&hash.finalize())
-    }
-
     /// Writes a resource, which keeps its owner. Returns `false` if it is unchanged.
     pub(crate) fn put(&mut self, spec: Spec, now: OffsetDateTime) -> bool {
         let key = spec.key();
@@ -236,7 +213,9 @@ impl State {
             owner: None,
             updated_by: None,
         };
-        self.resources.insert(stored.spec.key(), Arc::new(stored));
+        let key = stored.spec.key();
+        self.checkpoints.forget_from(&key);
+        self.resources.insert(key, Arc::new(stored));
     }
 
     /// Stores the digests from a configuration file. Returns `false` if they are unchanged, or the resource does not
@@ -252,6 +231,7 @@ impl State {
     }
 
     pub(crate) fn delete(&mut self, key: &Key) -> bool {
+        self.checkpoints.forget_from(key);
         self.resources.remove(key).is_some()
     }
 

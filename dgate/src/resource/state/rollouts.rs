@@ -38,6 +38,7 @@ impl State {
     /// plugins.
     pub(crate) fn candidate(&self, rollout: &Rollout) -> Self {
         let mut state = self.clone();
+        state.checkpoints = Default::default();
         state.resources.retain(|key| match key.kind {
             Kind::Domain => false,
             Kind::Namespace | Kind::Secret if key.namespace == "default" => true,
