@@ -32,6 +32,9 @@ pub(super) fn detailed(changes: &Value, paint: Paint) -> String {
         if change["op"] != "delete" {
             text += &lines(&change["before"], &change["after"], paint);
         }
+        if change["after"].is_object() && change["before"] == change["after"] {
+            text += "    (only a hidden value changes, such as a password or a key)\n";
+        }
     }
     text
 }
@@ -118,6 +121,15 @@ mod tests {
 - route a/old
 ";
         assert_eq!(detailed(&changes, Paint::NONE), wanted);
+    }
+
+    #[test]
+    fn a_change_of_a_hidden_value_says_so() {
+        let changes =
+            json!([{"op": "update", "kind": "consumer", "key": "a/b", "before": {}, "after": {}}]);
+        assert!(
+            detailed(&changes, Paint::NONE).starts_with("~ consumer a/b\n    (only a hidden value")
+        );
     }
 
     #[test]
