@@ -67,10 +67,20 @@ pub(super) async fn srv(machine: &Machine, host: &str) -> Result<Vec<SrvRecord>,
         match servers::ask(&dns.servers, &candidate, RecordType::SRV).await {
             Ok(answer) => return Ok(srv_records(&answer)),
             Err(NetError::Dns(DnsError::NoRecordsFound(_))) => {}
-            Err(error) => failure = Some(error.to_string()),
+            Err(error) => failure = Some(reason(&error)),
         }
     }
     failure.map_or(Ok(Vec::new()), |reason| Err(reason.into()))
+}
+
+/// Why a query has failed. hickory's "no connections available" does not say to whom.
+fn reason(error: &NetError) -> String {
+    match error {
+        NetError::NoConnections => {
+            "no DNS server can be reached: check the network and the name servers".to_owned()
+        }
+        other => other.to_string(),
+    }
 }
 
 /// The SRV records of a response, with the addresses among its additional records.
@@ -177,7 +187,7 @@ async fn ask(dns: &Dns, full: &Name, name: &super::Name) -> [Records; 2] {
                 }
                 Records::Nothing
             }
-            Err(error) => Records::Failed(error.to_string()),
+            Err(error) => Records::Failed(reason(&error)),
         };
     }
     records
