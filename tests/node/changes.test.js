@@ -1,6 +1,7 @@
-// A change reaches everything that depends on it, and nothing else. Each test names a report about another gateway.
+// A change reaches everything that depends on it, and nothing else. The links are reports about other gateways.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
 import { echoHeaders, finish, range, serve, upstream } from "./traffic.js";
 
@@ -98,4 +99,72 @@ test("no route uses the old address of a service, although its connections are o
     await api("PATCH", "service/default/app", { urls: [urls[place]] });
     assert.deepEqual(await Promise.all(names.map((name) => tag(`/${name}`))), Array(8).fill(place));
   }
+});
+
+test("a rotated secret reaches each kind of user, and none can be deleted", async (t) => {
+  const names = ["service", "route", "module", "env", "namespace"];
+  const tagged = (name) => [tagging(`\${secret:${name}}`)];
+  const source = `export default { fetch: (_, env) => Response.json({ "x-tag": env.TAG }) };`;
+  const { url } = await upstream(t, "http", echoHeaders);
+  const home = (name) => (name === "namespace" ? "shop" : "default");
+  const { api, tag } = await start(t, {
+    namespaces: [{ name: "default" }, { name: "shop", plugins: tagged("namespace") }],
+    domains: [{ namespace: "shop", name: "shop", patterns: ["shop.test"] }],
+    secrets: names.map((name) => ({ namespace: home(name), name, data: "old" })),
+    services: [
+      { name: "app", urls: [url] },
+      { name: "tagged", urls: [url], plugins: tagged("service") },
+      { namespace: "shop", name: "app", urls: [url] },
+    ],
+    modules: [{ name: "m", source, env: { TAG: { secret: "module" } } }],
+    routes: [
+      route("service", { service: "tagged" }),
+      route("route", { plugins: tagged("route") }),
+      route("module", { modules: ["m"] }),
+      route("env", { modules: [{ name: "m", env: { TAG: { secret: "env" } } }] }),
+      route("namespace", { namespace: "shop" }),
+    ],
+  });
+  const expected = names.map(() => "old");
+  for (const [at, name] of names.entries()) {
+    await assert.rejects(api("DELETE", `secret/${home(name)}/${name}`));
+    await api("PUT", `secret/${home(name)}/${name}`, { data: "new" });
+    expected[at] = "new";
+    assert.deepEqual(await Promise.all(names.map((one) => tag(`/${one}`, { host: `${home(one)}.test` }))), expected);
+  }
+});
+
+test("a removed endpoint finishes its request, without health checks and reports", async (t) => {
+  const checks = { gone: 0, stays: 0 };
+  let arrived;
+  const open = new Promise((resolve) => {
+    arrived = resolve;
+  });
+  const endpoint = (name) =>
+    upstream(t, "http", (req, res) => (req.url === "/health" ? res.end(`${checks[name]++}`) : arrived(res)));
+  const [gone, stays] = [await endpoint("gone"), await endpoint("stays")];
+  const health_check = { active: { path: "/health", interval: "20ms" } };
+  const urls = [gone.url, { url: stays.url, weight: 0 }];
+  const { admin, api, h1 } = await serve(t, { services: [{ name: "app", urls, health_check }], routes: [route("a")] });
+  const reported = async () => {
+    const text = await (await fetch(`${admin}/metrics`)).text();
+    return [...text.matchAll(/^dgate_endpoint_healthy.*endpoint="(.*?)"/gm)].map((found) => found[1]).sort();
+  };
+  const pending = finish(h1("GET", "/a"));
+  const response = await open;
+  await api("PATCH", "service/default/app?dry_run=true", { urls: [stays.url] });
+  assert.deepEqual(await reported(), [gone.url, stays.url].sort());
+
+  await api("PATCH", "service/default/app", { urls: [stays.url] });
+  const tenChecks = async () => {
+    for (const _ of range(10)) await once(stays.server, "request");
+  };
+  await tenChecks();
+  const [before, after] = [checks.gone, await reported()];
+  await tenChecks();
+  response.end("whole");
+  assert.deepEqual(after, [stays.url]);
+  // One check may have been under way.
+  assert.ok(checks.gone <= before + 1);
+  assert.equal(String((await pending).body), "whole");
 });

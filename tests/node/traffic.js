@@ -62,7 +62,7 @@ export async function serve(t, resources) {
     }));
     return { upload, response };
   }
-  return { api: gateway.api, h1, h2 };
+  return { admin: gateway.admin, api: gateway.api, h1, h2 };
 }
 
 /** Starts a gateway that sends everything to `app`, through modules with these sources. */

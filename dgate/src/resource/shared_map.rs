@@ -96,6 +96,19 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(&mut Arc::make_mut(&mut self.chunks[chunk])[at].1)
     }
 
+    /// Changes the value of a key, which starts as the default.
+    pub(crate) fn update(&mut self, key: &K, change: impl FnOnce(&mut V))
+    where
+        V: Default,
+    {
+        if let Some(value) = self.get_mut(key) {
+            return change(value);
+        }
+        let mut value = V::default();
+        change(&mut value);
+        self.insert(key.clone(), value);
+    }
+
     /// The entries from this key on.
     pub(crate) fn iter_from<'a>(
         &'a self,

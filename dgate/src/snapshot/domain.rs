@@ -148,7 +148,6 @@ impl<T> DomainTable<T> {
     }
 
     /// The values of all patterns, in the order of precedence.
-    #[cfg(feature = "admin")]
     pub(super) fn values(&self) -> &[T] {
         &self.values
     }

@@ -24,6 +24,7 @@ use crate::resource::pattern::reading;
 use ambiguity::{Dots, Guards};
 use arc_swap::ArcSwap;
 use certificates::Access;
+use compile::{Domains, MatchedDomain};
 use consumers::LatestInfo;
 use dgate_core::consumer::Consumers;
 use dgate_core::exchange::{Params, RouteInfo};
@@ -31,7 +32,6 @@ use dgate_core::placeholder::spell_parameter;
 use dgate_core::plugin::Plugged;
 use dgate_core::rate::Rate;
 use dgate_core::{Error, ErrorKind, Exchange, Pipeline, Request};
-use domain::DomainTable;
 use http::{HeaderValue, Method, Uri, header};
 use router::Methods;
 use split::Split;
@@ -47,12 +47,11 @@ pub struct Snapshot {
     /// The name in `Via`, for explanations.
     #[cfg(feature = "admin")]
     via: Option<dgate_core::upstream::Via>,
-    domains: DomainTable<Site>,
+    domains: Arc<Domains>,
+    /// One for each pattern of a domain.
+    sites: Box<[OnceLock<Option<Box<Site>>>]>,
     /// The namespace for hosts without a domain.
     fallback: Option<Site>,
-    /// The domains with a certificate.
-    #[cfg(feature = "tls")]
-    certificates: DomainTable<Arc<certificates::DomainTls>>,
     kept: compile::Kept,
     /// The parts of the candidates for the next compilation, by the id of their rollout.
     kept_of_candidates: BTreeMap<u64, compile::Kept>,
@@ -71,15 +70,7 @@ pub struct Site {
     tls: Option<Arc<certificates::DomainTls>>,
     /// `None` for the hosts without a domain.
     #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
-    domain: Option<Box<MatchedDomain>>,
-}
-
-/// The domain of a [`Site`], with one of its patterns.
-#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
-struct MatchedDomain {
-    name: String,
-    pattern: String,
-    priority: i32,
+    domain: Option<Arc<MatchedDomain>>,
 }
 
 /// A compiled route, as programs see it.
@@ -265,7 +256,10 @@ impl Snapshot {
 
     /// The namespace for a host. `None` if no domain matches and there is no namespace `default`.
     pub fn site(&self, host: &str) -> Option<&Site> {
-        self.domains.find(host).or(self.fallback.as_ref())
+        match self.domains.matches.find(host) {
+            Some(domain) => self.site_of(domain),
+            None => self.fallback.as_ref(),
+        }
     }
 
     /// Finds the route of a request, without checking the access rules of its domain.

@@ -183,6 +183,7 @@ fn random_change(random: &mut Rng) -> ChangeSet {
         [{"name": "key-auth"}],
         [{"name": "key-auth", "config": {"anonymous": "c0"}}],
         [{"name": "mock", "config": {"body": "${secret:x0}"}}],
+        [{"name": "mock", "config": {"body": "${secret:x0} ${secret:x1}"}}],
         [{"name": "traffic-split", "config": {"rules": [{"backends": [{"service": "s1"}]}]}}],
         [{"name": "oidc", "config": {"issuer": "https://127.0.0.1:1", "client_id": "c", "client_secret": "s"}}],
     ]));
@@ -237,9 +238,12 @@ fn random_change(random: &mut Rng) -> ChangeSet {
             ],
         }),
         Kind::Domain => json!({"name": "d0", "patterns": [pick(json!(["shop.test", "a.test"]))]}),
-        Kind::Secret => json!({"name": "x0", "data": pick(json!(["one", "two\n"]))}),
+        Kind::Secret => {
+            json!({"name": pick(json!(["x0", "x0", "x1"])), "data": pick(json!(["one", "two\n"]))})
+        }
         Kind::Module => json!({
             "name": "m0",
+            "env": pick(json!([{}, {}, {"X": {"secret": "x0"}}])),
             "source": pick(json!(["export const x = 1;", "export function requestModifier() {}"])),
         }),
         _ => {
@@ -460,7 +464,15 @@ async fn routes_follow_their_secrets_modules_fallbacks_and_namespace() {
     }
     let names = ["plain", "secret", "module", "fallback"];
     let tagged = put(Kind::Namespace, json!({"name": "shop", "tags": ["t"]}));
-    let changes: [(ChangeSet, &[&str]); 5] = [
+    let changes: [(ChangeSet, &[&str]); _] = [
+        (
+            in_shop(Kind::Secret, json!({"name": "y", "data": "one"})),
+            &[],
+        ),
+        (
+            in_shop(Kind::Secret, json!({"name": "y", "data": "two"})),
+            &[],
+        ),
         (domain("two.test"), &[]),
         (secret("two"), &["secret"]),
         (module(2), &["module"]),

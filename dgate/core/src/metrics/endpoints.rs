@@ -5,7 +5,7 @@ use super::{CLASSES, CURRENT, Names, Subject, Tally, class_of, recent, tally};
 use http::StatusCode;
 use metrics::{Counter, Histogram, Label, counter, gauge, histogram};
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,8 @@ pub(crate) struct EndpointMetrics {
     responds: AtomicBool,
     /// The number of attempts in a row without a response, and the time of the last one. `None` before the first attempt.
     misses: Mutex<Option<(u32, Instant)>>,
+    /// The number of current versions of the service that have the endpoint. 0 for the URLs of hooks.
+    pub(crate) listings: AtomicUsize,
 }
 
 impl EndpointMetrics {
@@ -99,7 +101,7 @@ impl EndpointMetrics {
     fn is_unreachable(&self) -> bool {
         let misses = *self.misses.lock();
         misses.is_some_and(|(count, last)| count >= MISSES && last.elapsed() < REMEMBERED)
-            && *self.names[2] != *Self::DYNAMIC
+            && self.listings.load(Relaxed) > 0
     }
 
     #[inline]

@@ -176,6 +176,14 @@ impl Upstream {
         })
     }
 
+    /// Declares that this upstream and its clones only finish their open requests. Their health checks and lookups end,
+    /// and the statistics no longer show their state.
+    #[doc(hidden)]
+    pub fn retire(&self) {
+        self.parts().endpoints.retire();
+        self.parts().protection.retire();
+    }
+
     /// Returns a pipeline with this upstream as the innermost service.
     pub fn pipeline(self) -> Pipeline {
         self.end

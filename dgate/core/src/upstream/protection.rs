@@ -5,12 +5,14 @@ use super::endpoint;
 use crate::layer::breaker::{Breaker, BreakerConfig};
 use crate::layer::inflight::{Inflight, MaxInflightConfig};
 use crate::metrics::{self, Names, Seen, Watched};
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct Protection {
     pub(super) breaker: Option<Arc<Breaker>>,
     pub(super) inflight: Option<Arc<Inflight>>,
+    report: Mutex<Option<Arc<Report>>>,
 }
 
 impl Protection {
@@ -36,16 +38,36 @@ impl Protection {
                 })
             })
         });
-        let this = Arc::new(Self { breaker, inflight });
-        if let Some(names) = names.filter(|_| this.breaker.is_some() || this.inflight.is_some()) {
-            let watched: Arc<dyn Watched> = this.clone();
-            metrics::watch(names, Arc::downgrade(&watched));
-        }
-        this
+        let names = names.filter(|_| breaker.is_some() || inflight.is_some());
+        let report = names.map(|names| {
+            let report = Arc::new(Report {
+                breaker: breaker.clone(),
+                inflight: inflight.clone(),
+            });
+            metrics::watch(names, Arc::<Report>::downgrade(&report));
+            report
+        });
+        Arc::new(Self {
+            breaker,
+            inflight,
+            report: Mutex::new(report),
+        })
+    }
+
+    /// Removes it from the statistics.
+    pub(super) fn retire(&self) {
+        *self.report.lock() = None;
     }
 }
 
-impl Watched for Protection {
+/// What the statistics read, for as long as it exists.
+#[derive(Debug)]
+struct Report {
+    breaker: Option<Arc<Breaker>>,
+    inflight: Option<Arc<Inflight>>,
+}
+
+impl Watched for Report {
     fn seen(&self) -> Seen {
         Seen {
             breaker: self.breaker.as_ref().map(|b| b.word()),

@@ -155,7 +155,7 @@ impl Snapshot {
     /// The certificate of a domain that clients accept for a name.
     pub(crate) fn own_certificate(&self, name: &str) -> Option<&Served> {
         let of = |tls: &Arc<DomainTls>| tls.served.as_ref().is_some_and(|s| s.is_for(name));
-        self.certificates.find_if(name, of)?.served.as_ref()
+        self.domains.certificates.find_if(name, of)?.served.as_ref()
     }
 
     /// Like [`Self::handshake`], with an automatic certificate for the name.
@@ -169,9 +169,9 @@ impl Snapshot {
             .or(automatic)
             .or_else(|| default.filter(|served| served.is_for(name)))
             // If the certificate is for another name, the client decides whether to accept it.
-            .or_else(|| self.certificates.find(name)?.served.as_ref())
+            .or_else(|| self.domains.certificates.find(name)?.served.as_ref())
             .or(default)?;
-        let site = self.domains.find(name).or(self.fallback.as_ref());
+        let site = self.site(name);
         let own = site.and_then(|site| site.tls.as_ref());
         let Some((own, mutual)) = own.and_then(|tls| Some((tls, tls.mutual.as_ref()?))) else {
             return Some(Handshake {

@@ -1,6 +1,7 @@
 //! Compiles the certificates of domains. Unchanged ones are reused together with their TLS sessions.
 
 use super::super::certificates::{Access, ClientAuth};
+use super::super::{Site, Table};
 use super::{Run, Warning};
 use crate::resource::{Domain, Key, Spec, Stored};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct KeptCertificate {
     stored: Arc<Stored>,
-    made: Made,
+    pub(super) made: Made,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -19,6 +20,18 @@ pub(super) struct Made {
     pub(super) access: Option<Arc<Access>>,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Arc<super::super::certificates::DomainTls>>,
+}
+
+impl Made {
+    /// A namespace with these requirements.
+    pub(super) fn site(&self, table: &Arc<Table>) -> Site {
+        Site {
+            access: self.access.clone(),
+            #[cfg(feature = "tls")]
+            tls: self.tls.clone(),
+            ..Site::of(table.clone())
+        }
+    }
 }
 
 impl KeptCertificate {
@@ -36,19 +49,24 @@ impl super::Snapshot {
     pub(crate) fn own_certificates(
         &self,
     ) -> impl Iterator<Item = (&Domain, &super::super::certificates::Served)> {
-        let all = self.kept.certificates.values();
+        let all = self.domains.kept.values();
         all.filter_map(|kept| Some((kept.domain()?, kept.made.tls.as_ref()?.served.as_ref()?)))
     }
 }
 
 impl Run<'_> {
-    /// Compiles the TLS settings of a domain. The result is empty without such settings, or if they are invalid.
-    pub(super) fn certificate(&mut self, key: &Key, stored: &Arc<Stored>, spec: &Domain) -> Made {
+    /// Compiles the TLS settings of a domain, if it has some.
+    pub(super) fn certificate(
+        &mut self,
+        key: &Key,
+        stored: &Arc<Stored>,
+        spec: &Domain,
+    ) -> Option<KeptCertificate> {
         if spec.cert.is_none() && spec.key.is_none() && spec.mtls.is_none() && !spec.redirect_https
         {
-            return Made::default();
+            return None;
         }
-        let known = self.old.and_then(|o| o.certificates.get(key));
+        let known = self.old.and_then(|o| o.domains.as_ref()?.kept.get(key));
         let before = known.and_then(|k| Some((k, k.domain()?)));
         let same = before.filter(|(known, old)| {
             Arc::ptr_eq(&known.stored, stored)
@@ -67,13 +85,11 @@ impl Run<'_> {
                 self.make(key, spec, auth)
             }
         };
-        let kept = KeptCertificate {
+        Some(KeptCertificate {
             stored: stored.clone(),
-            made: made.clone(),
+            made,
             warnings,
-        };
-        self.kept.certificates.insert(key.clone(), kept);
-        made
+        })
     }
 
     fn make(

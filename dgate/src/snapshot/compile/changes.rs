@@ -3,19 +3,22 @@
 //!
 //! | what changes | what is compiled with it |
 //! | --- | --- |
-//! | a route, a domain, a new service, a new or changed consumer | nothing |
+//! | a route, a new service or secret, a new or changed consumer or collection | nothing |
+//! | a domain | the table of all domains |
 //! | another service | the services that fall back to it, and the routes that use it |
+//! | another secret | the services and routes that name it; if a module does, as for that module |
 //! | a deleted consumer | the routes whose plugins name it |
-//! | a module, secret or collection | the services of the namespace, and its routes with modules or secrets |
+//! | a module, a deleted collection | the modules of the namespace, and its routes with modules |
 //! | a namespace | its services and routes |
-//! | the global settings, a secret of namespace `default` if a global plugin has secrets | everything |
+//! | the global settings, a secret that a global plugin names | everything |
 
 use super::{Compiler, Kept, secrets};
 use crate::resource::{Key, Kind, State, Stored};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// The keys of the resources to compile. Those that the state lacks have been deleted.
+/// The keys of the resources to compile. Those that the state lacks have been deleted. It has all modules of a namespace,
+/// or none.
 pub(super) struct Changes<'a>(BTreeSet<&'a Key>);
 
 impl<'a> Changes<'a> {
@@ -24,67 +27,70 @@ impl<'a> Changes<'a> {
         let mut keys = BTreeSet::new();
         // The namespaces in which all services and routes are affected, and those in which only some are.
         let (mut whole, mut in_part) = (BTreeSet::new(), BTreeSet::new());
-        let (mut services, mut deleted_consumers) = (HashSet::new(), HashSet::new());
-        // The namespaces with a changed module, secret or collection.
-        let mut with_values = BTreeSet::new();
+        // The old versions of services and secrets.
+        let mut replaced = BTreeSet::new();
+        let (mut with_modules, mut deleted_consumers) = (HashSet::new(), HashSet::new());
         for (key, old) in base.state.differences(state) {
             keys.insert(key);
             let namespace = key.namespace.as_str();
             match (key.kind, old) {
-                (Kind::Route | Kind::Domain, _) | (Kind::Service, None) => {}
-                (Kind::Service, Some(old)) => {
-                    services.insert(Arc::as_ptr(old));
-                    in_part.insert(namespace);
-                }
-                (Kind::Consumer, _) if state.get(key).is_some() => {}
-                (Kind::Consumer, _) => {
-                    deleted_consumers.insert((namespace, key.name.as_str()));
-                    in_part.insert(namespace);
-                }
-                (Kind::Module | Kind::Secret | Kind::Collection, _) => {
-                    with_values.insert(namespace);
-                    in_part.insert(namespace);
-                }
-                _ => drop(whole.insert(namespace)),
-            }
+                (Kind::Route | Kind::Domain, _) | (Kind::Service | Kind::Secret, None) => continue,
+                (Kind::Consumer | Kind::Collection, _) if state.get(key).is_some() => continue,
+                (Kind::Service | Kind::Secret, Some(old)) => replaced.insert(Arc::as_ptr(old)),
+                (Kind::Consumer, _) => deleted_consumers.insert((namespace, key.name.as_str())),
+                (Kind::Module | Kind::Collection, _) => with_modules.insert(namespace),
+                _ => whole.insert(namespace),
+            };
+            in_part.insert(namespace);
         }
         let all = |kind, namespace| state.of_kind_in(kind, namespace).map(|(key, _)| key);
-        for namespace in whole.union(&with_values) {
-            keys.extend(all(Kind::Service, namespace));
-        }
         for namespace in &whole {
-            keys.extend(all(Kind::Route, namespace));
+            for kind in [Kind::Service, Kind::Module, Kind::Route] {
+                keys.extend(all(kind, namespace));
+            }
+            // These only need their namespace to exist.
+            if state.get(&Key::namespace(namespace)).is_none() {
+                for kind in [Kind::Secret, Kind::Collection, Kind::Domain] {
+                    keys.extend(all(kind, namespace));
+                }
+            }
         }
-        let is_changed = |service: &Arc<Stored>| services.contains(&Arc::as_ptr(service));
+        let is_replaced = |stored: &Arc<Stored>| replaced.contains(&Arc::as_ptr(stored));
         for namespace in in_part.difference(&whole) {
             let key_of = |kind, name: &str| state.key(&Key::new(kind, *namespace, name));
-            let has_values = with_values.contains(namespace);
-            let is_deleted = |name: &Arc<str>| deleted_consumers.contains(&(*namespace, &**name));
-            for (name, service) in base
-                .services
-                .get(*namespace)
-                .into_iter()
-                .flat_map(|all| all.iter())
-            {
-                if service.fallback.as_ref().is_some_and(is_changed) {
+            let modules = base.modules.get(*namespace);
+            let has_modules = with_modules.contains(namespace)
+                || modules.is_some_and(|modules| modules.secrets.iter().any(is_replaced));
+            if has_modules {
+                keys.extend(all(Kind::Module, namespace));
+            }
+            let services = base.services.get(*namespace).into_iter();
+            for (name, service) in services.flat_map(|all| all.iter()) {
+                let secrets = service.secrets.iter().chain(&service.plugin_secrets);
+                if secrets.chain(&service.fallback).any(is_replaced) {
                     keys.extend(key_of(Kind::Service, name));
                 }
             }
-            for (name, route) in base
-                .routes
-                .get(*namespace)
-                .into_iter()
-                .flat_map(|all| all.iter())
-            {
-                if has_values && route.has_modules_or_secrets()
+            let is_deleted = |name: &Arc<str>| deleted_consumers.contains(&(*namespace, &**name));
+            let routes = base.routes.get(*namespace).into_iter();
+            for (name, route) in routes.flat_map(|all| all.iter()) {
+                if has_modules && route.has_modules()
                     || route.consumers.iter().any(is_deleted)
-                    || route.services().any(is_changed)
+                    || route.services().any(is_replaced)
+                    || route.secrets().any(is_replaced)
                 {
                     keys.extend(key_of(Kind::Route, name));
                 }
             }
         }
         Self(keys)
+    }
+
+    /// The namespaces of the keys. `default` is always among them, because a program may have added routes to it.
+    pub(super) fn namespaces(&self) -> BTreeSet<&'a str> {
+        let mut found = BTreeSet::from(["default"]);
+        found.extend(self.all().map(|key| key.namespace.as_str()));
+        found
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &'a Key> {
@@ -104,23 +110,27 @@ impl<'a> Changes<'a> {
 impl Kept {
     /// Whether a compilation can start from these parts. Otherwise it looks at every resource.
     pub(super) fn is_base_for(&self, state: &State, compiler: &Compiler) -> bool {
-        let mut plugins = compiler.globals.plugins.iter();
-        let has_secrets = plugins.any(|usage| secrets::mentions(&usage.config));
-        // Global plugins use these secrets.
-        let is_global = |key: &Key| key.kind == Kind::Secret && key.namespace == "default";
+        let is_same = |name: &str| {
+            let key = Key::new(Kind::Secret, "default", name);
+            self.state.get(&key).map(Arc::as_ptr) == state.get(&key).map(Arc::as_ptr)
+        };
         !self.is_mixed
             && self.generation == compiler.generation
-            && !(has_secrets && self.state.differences(state).any(|(key, _)| is_global(key)))
+            && secrets::of_plugins(&compiler.globals.plugins)
+                .into_iter()
+                .all(is_same)
     }
 
-    /// The parts that remain valid after the changes. Tables, modules, consumers and certificates are left out,
-    /// because their own steps reuse them.
+    /// The parts that remain valid after the changes. Consumers are left out, because their own step reuses them.
     pub(super) fn without(&self, changes: &Changes<'_>) -> Self {
         let hookless = self
             .hookless
             .iter()
             .filter(|h| !changes.contains(&h.warning.key));
         let mut kept = Self {
+            tables: self.tables.clone(),
+            modules: self.modules.clone(),
+            domains: self.domains.clone(),
             services: self.services.clone(),
             routes: self.routes.clone(),
             plugins: self.plugins.clone(),
@@ -135,6 +145,8 @@ impl Kept {
             match key.kind {
                 Kind::Service => drop(kept.services.get_mut(namespace).map(|all| all.remove(name))),
                 Kind::Route => drop(kept.routes.get_mut(namespace).map(|all| all.remove(name))),
+                Kind::Module => drop(kept.modules.remove(namespace)),
+                Kind::Domain => kept.domains = None,
                 Kind::Namespace => {}
                 // The plugins of the namespace may use it.
                 Kind::Secret => kept.plugins.remove_all_of(Some(&Key::namespace(namespace))),
@@ -142,8 +154,19 @@ impl Kept {
             }
             kept.plugins.remove_all_of(Some(key));
         }
-        kept.services.retain(|_, all| !all.is_empty());
-        kept.routes.retain(|_, all| !all.is_empty());
+        for namespace in changes.namespaces() {
+            kept.tables.remove(namespace);
+            if kept
+                .services
+                .get(namespace)
+                .is_some_and(|all| all.is_empty())
+            {
+                kept.services.remove(namespace);
+            }
+            if kept.routes.get(namespace).is_some_and(|all| all.is_empty()) {
+                kept.routes.remove(namespace);
+            }
+        }
         kept
     }
 }

@@ -5,7 +5,7 @@ use super::{Kept, ProblemKind, Run};
 use crate::resource::{Key, Kind, Spec, Stored};
 use dgate_core::consumer::{Consumer, Consumers};
 use serde_json::Value as Json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn consumer_of(stored: &Stored) -> Option<Consumer> {
@@ -26,9 +26,12 @@ impl Run<'_> {
         let (state, nothing) = (self.state, Kept::default());
         let old = self.old.unwrap_or(&nothing);
         let mut changed: BTreeMap<&str, Vec<&Key>> = BTreeMap::new();
+        let mut deleted = Vec::new();
         for (key, _) in old.state.differences(state) {
             if key.kind == Kind::Consumer {
                 changed.entry(&key.namespace).or_default().push(key);
+            } else if key.kind == Kind::Namespace && state.get(key).is_none() {
+                deleted.push(key);
             }
         }
         self.kept.consumers.clone_from(&old.consumers);
@@ -45,13 +48,14 @@ impl Run<'_> {
             let version = ConsumerVersion::new(index);
             self.kept.consumers.insert(namespace.to_owned(), version);
         }
-        self.kept.consumers.retain(|namespace, version| {
-            version.all.is_some() || state.get(&Key::namespace(namespace)).is_some()
-        });
-        let namespaces: BTreeSet<_> = self.kept.consumers.keys().cloned().collect();
-        for namespace in namespaces {
-            if let Some((first, _)) = state.of_kind_in(Kind::Consumer, &namespace).next() {
+        for namespace in self.changes.namespaces() {
+            if let Some((first, _)) = state.of_kind_in(Kind::Consumer, namespace).next() {
                 self.namespace_of(first);
+            }
+        }
+        for key in deleted {
+            if self.kept.consumers_of(&key.name).is_none() {
+                self.kept.consumers.remove(&key.name);
             }
         }
     }

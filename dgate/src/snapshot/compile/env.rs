@@ -2,22 +2,9 @@
 
 use super::{Problem, ProblemKind, Run};
 use crate::config::join;
-use crate::resource::{self, Env, EnvValue, Key, Spec, Stored};
+use crate::resource::{self, Env, Key};
 use dgate_core::Hooks;
 use std::sync::Arc;
-
-/// Whether the `env` of a module or a route names a secret.
-pub(super) fn has_secret(stored: &Stored) -> bool {
-    let has = |env: &Env| {
-        env.values()
-            .any(|value| matches!(value, EnvValue::Secret(_)))
-    };
-    match &stored.spec {
-        Spec::Module(module) => has(&module.env),
-        Spec::Route(route) => route.module_env.values().any(has),
-        _ => false,
-    }
-}
 
 impl Run<'_> {
     /// Reports references to missing resources. `pointer` is the place of `env` in the resource.

@@ -4,6 +4,7 @@
 mod certificates;
 mod changes;
 mod consumers;
+mod domains;
 mod env;
 mod errors;
 mod matching;
@@ -24,10 +25,9 @@ mod versions;
 use super::consumers::ConsumerVersion;
 use super::extractors::OfRoute;
 use super::router::Pattern;
-use super::{CompiledRoute, Site, Snapshot, Table};
+use super::{CompiledRoute, Snapshot, Table};
 use crate::config::{PluginUse, Within};
 use crate::resource::{self, Key, Kind, SharedMap, Spec, State, Stored};
-use certificates::KeptCertificate;
 use changes::Changes;
 use dgate_core::exchange::RouteInfo;
 use dgate_core::layer::BodyLimitLayer;
@@ -36,6 +36,7 @@ use dgate_core::plugin::{PluginHost, Setup};
 use dgate_core::quota::Quota;
 use dgate_core::upstream::{Resolvers, Via};
 use dgate_core::{Pipeline, PipelineLayer, Registry};
+pub(super) use domains::{Domains, MatchedDomain};
 use http::Method;
 pub(crate) use matching::Matching;
 pub(super) use modules::Hookless;
@@ -47,8 +48,8 @@ pub(super) use plugins::Placed;
 pub(crate) use rollouts::Unfit;
 use routes::Routes;
 use services::KeptService;
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
 
 /// The global settings that are compiled into routes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -68,6 +69,8 @@ pub struct Compiler {
     pub(crate) plugin_host: PluginHost,
     /// The DNS servers of all services.
     pub(crate) resolvers: Arc<Resolvers>,
+    /// Whether an upstream retires with its last snapshot. A program with its own compiler may keep only the routes.
+    pub(crate) retires_upstreams: bool,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: crate::js::Engine,
@@ -138,13 +141,14 @@ pub(super) struct Kept {
     state: State,
     /// Whether some parts come from the candidate of a rollout, and so do not match `state`.
     is_mixed: bool,
-    tables: HashMap<String, Arc<Table>>,
-    services: HashMap<String, SharedMap<Arc<str>, KeptService>>,
-    modules: HashMap<String, KeptModules>,
+    tables: SharedMap<String, Arc<Table>>,
+    services: SharedMap<String, SharedMap<Arc<str>, KeptService>>,
+    modules: SharedMap<String, Arc<KeptModules>>,
     pub(super) hookless: Vec<Hookless>,
-    consumers: HashMap<String, Arc<ConsumerVersion>>,
-    certificates: HashMap<Key, KeptCertificate>,
-    routes: HashMap<String, Routes>,
+    consumers: SharedMap<String, Arc<ConsumerVersion>>,
+    /// `None` if they have to be compiled.
+    domains: Option<Arc<Domains>>,
+    routes: SharedMap<String, Routes>,
     plugins: KeptPlugins,
     /// Only for the resources that have warnings.
     unlikely: SharedMap<Key, Vec<Warning>>,
@@ -167,6 +171,7 @@ impl Compiler {
             quota: Quota::default(),
             plugin_host: PluginHost::default(),
             resolvers: Arc::default(),
+            retires_upstreams: false,
             generation: 0,
             lacks_tls: false,
             has_proxy_in_front: false,
@@ -287,7 +292,7 @@ impl Kept {
         let modules = self.modules.values().flat_map(|m| &m.warnings);
         let services = self.services.values().flat_map(|all| all.values());
         modules
-            .chain(self.certificates.values().flat_map(|c| &c.warnings))
+            .chain(self.domains.iter().flat_map(|all| &all.warnings))
             .chain(self.hookless.iter().map(|h| &h.warning))
             .chain(self.unlikely.values().flatten())
             .chain(self.notices.iter().map(|(warning, _)| warning))
@@ -326,7 +331,7 @@ impl<'a> Run<'a> {
         let global = self.plugins(None, &self.compiler.globals.plugins, &Setup::default());
         self.consumers();
         for kind in [Kind::Secret, Kind::Collection] {
-            for (key, _) in self.state.of_kind(kind) {
+            for (key, _) in self.changed(kind) {
                 self.namespace_of(key);
             }
         }
@@ -348,31 +353,37 @@ impl<'a> Run<'a> {
             .sort_by(|a, b| a.warning.key.cmp(&b.warning.key));
         self.unused_plugins();
         self.check_references();
-        let namespaces = self
-            .state
-            .of_kind(Kind::Namespace)
-            .map(|(key, _)| key.name.clone());
-        let mut namespaces: BTreeSet<_> =
-            namespaces.chain(self.kept.routes.keys().cloned()).collect();
-        namespaces.extend((!self.compiler.own.is_empty()).then(|| "default".to_owned()));
-        for namespace in &namespaces {
-            self.table(namespace, &global);
+        for namespace in self.changes.namespaces() {
+            if self.state.get(&Key::namespace(namespace)).is_some()
+                || self.kept.routes.get(namespace).is_some()
+                || namespace == "default" && !self.compiler.own.is_empty()
+            {
+                self.table(namespace, &global);
+            }
         }
-        let domains = self.domains()?;
-        self.kept.notices = self.notices(&domains.sites);
+        let domains = self
+            .kept
+            .domains
+            .clone()
+            .or_else(|| self.domains().map(Arc::new))?;
+        self.kept.domains = Some(domains.clone());
+        self.kept.notices = self.notices(&domains.matches);
         Some(Snapshot {
             revision: self.state.revision(),
             #[cfg(feature = "admin")]
             via: self.compiler.globals.via.clone(),
-            domains: domains.sites,
-            fallback: self.kept.tables.get("default").map(|table| Site {
-                access: domains.fallback.access,
-                #[cfg(feature = "tls")]
-                tls: domains.fallback.tls,
-                ..Site::of(table.clone())
-            }),
-            #[cfg(feature = "tls")]
-            certificates: domains.certificates,
+            fallback: self
+                .kept
+                .tables
+                .get("default")
+                .map(|table| domains.fallback.site(table)),
+            sites: domains
+                .matches
+                .values()
+                .iter()
+                .map(|_| OnceLock::new())
+                .collect(),
+            domains,
             ..Snapshot::default()
         })
     }

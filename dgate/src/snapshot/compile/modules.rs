@@ -58,11 +58,10 @@ static IMPORTED: std::sync::LazyLock<Arc<dyn Hooks>> = std::sync::LazyLock::new(
 });
 
 /// The modules of a namespace with the resources from which they were compiled.
-#[derive(Clone)]
 pub(super) struct KeptModules {
     pub(super) stored: Vec<Arc<Stored>>,
-    /// The secrets that their `env` may name.
-    secrets: Vec<Arc<Stored>>,
+    /// The secrets that their `env` names.
+    pub(super) secrets: Vec<Arc<Stored>>,
     hooks: BTreeMap<String, Arc<dyn Hooks>>,
     pub(super) warnings: Vec<Warning>,
     #[cfg(feature = "js")]
@@ -132,10 +131,10 @@ impl super::Snapshot {
 }
 
 impl Run<'_> {
-    /// Compiles the modules of all namespaces.
+    /// Compiles the modules of the namespaces in which they are affected.
     pub(super) fn modules(&mut self) {
         let mut all: BTreeMap<&str, Vec<Arc<Stored>>> = BTreeMap::new();
-        for (key, stored) in self.state.of_kind(Kind::Module) {
+        for (key, stored) in self.changed(Kind::Module) {
             self.namespace_of(key);
             if let Spec::Module(module) = &stored.spec {
                 self.check_env(key, "/env", &module.env);
@@ -144,15 +143,17 @@ impl Run<'_> {
         }
         for (namespace, stored) in all {
             let known = self.old.and_then(|o| o.modules.get(namespace));
-            let secrets = match stored.iter().any(|module| super::env::has_secret(module)) {
-                true => self.secrets_of(namespace),
-                false => Vec::new(),
-            };
+            let names = stored
+                .iter()
+                .flat_map(|module| super::secrets::of_resource(module));
+            let secrets = self.secrets_named(namespace, names.collect());
             let kept = match known {
                 Some(known) if same(&known.stored, &stored) && same(&known.secrets, &secrets) => {
                     Some(known.clone())
                 }
-                known => self.compile_modules(namespace, stored, secrets, known),
+                known => self
+                    .compile_modules(namespace, stored, secrets, known.map(|k| &**k))
+                    .map(Arc::new),
             };
             if let Some(kept) = kept {
                 self.kept.modules.insert(namespace.to_owned(), kept);

@@ -1,11 +1,10 @@
 //! The warnings that name a field: those of plugins, and those about routes that no request reaches.
 
-use super::super::Site;
 use super::super::domain::DomainTable;
 use super::unlikely::is_between_slashes;
-use super::{Run, Warning};
+use super::{MatchedDomain, Run, Warning};
 use crate::resource::{Key, Kind, Route, Spec};
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A warning, and the JSON pointer in its resource.
 type Notice = (Warning, String);
@@ -21,20 +20,30 @@ fn notice(key: &Key, pointer: String, detail: String) -> Notice {
 }
 
 impl Run<'_> {
-    pub(super) fn notices(&mut self, sites: &DomainTable<Site>) -> Vec<Notice> {
+    pub(super) fn notices(&mut self, sites: &DomainTable<Arc<MatchedDomain>>) -> Vec<Notice> {
         let (state, changes) = (self.state, self.changes);
-        let mut keys: Vec<_> = changes.of_kind(Kind::Route).collect();
+        let mut routes: Vec<_> = changes
+            .of_kind(Kind::Route)
+            .map(|key| (key, state.get(key)))
+            .collect();
         // Domains decide which hosts reach a route.
         if changes.of_kind(Kind::Domain).next().is_some() {
             self.kept.unreachable = Default::default();
-            keys = state.of_kind(Kind::Route).map(|(key, _)| key).collect();
+            routes = state
+                .of_kind(Kind::Route)
+                .map(|(key, stored)| (key, Some(stored)))
+                .collect();
         }
-        let domains = state.of_kind(Kind::Domain);
-        let with_domain: BTreeSet<_> = domains.map(|(key, _)| &key.namespace).collect();
-        for key in keys {
-            let found = match state.get(key).map(|stored| &stored.spec) {
+        for (key, stored) in routes {
+            let found = match stored.map(|stored| &stored.spec) {
                 Some(Spec::Route(route)) => {
-                    unreachable(key, route, sites, with_domain.contains(&key.namespace))
+                    let has_domain = || {
+                        state
+                            .of_kind_in(Kind::Domain, &key.namespace)
+                            .next()
+                            .is_some()
+                    };
+                    unreachable(key, route, sites, has_domain)
                 }
                 _ => Vec::new(),
             };
@@ -92,8 +101,8 @@ impl Run<'_> {
 fn unreachable(
     key: &Key,
     route: &Route,
-    sites: &DomainTable<Site>,
-    has_domain: bool,
+    sites: &DomainTable<Arc<MatchedDomain>>,
+    has_domain: impl Fn() -> bool,
 ) -> Vec<Notice> {
     let mut found = Vec::new();
     for (at, path) in route
@@ -116,10 +125,10 @@ fn unreachable(
         let site = sites.find(&host.replace('*', "any-name"));
         let (own, actual) = (
             &key.namespace,
-            site.map_or("default", |site| site.namespace()),
+            site.map_or("default", |site| &*site.namespace),
         );
         // Domains with single names may lead some hosts of a wildcard to the namespace.
-        if actual != own && !(host.starts_with('*') && has_domain) {
+        if actual != own && !(host.starts_with('*') && has_domain()) {
             let detail = format!(
                 "requests for `{host}` go to namespace `{actual}`: add the host to a domain of namespace `{own}`"
             );

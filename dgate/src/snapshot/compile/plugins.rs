@@ -207,7 +207,16 @@ impl Run<'_> {
     /// Creates plugins of namespaces and services that no route uses, so that errors in their configuration are
     /// reported immediately.
     pub(super) fn unused_plugins(&mut self) {
-        let all = self.state.of_kind(Kind::Namespace);
+        let state = self.state;
+        let keys: Vec<_> = self
+            .changes
+            .namespaces()
+            .into_iter()
+            .map(Key::namespace)
+            .collect();
+        let all = keys
+            .iter()
+            .filter_map(|key| Some((state.key(key)?, state.get(key)?)));
         for (key, stored) in all.chain(self.changed(Kind::Service)) {
             let (uses, setup) = match &stored.spec {
                 Spec::Namespace(namespace) => (&namespace.plugins, Setup::new(&*key.name, "")),

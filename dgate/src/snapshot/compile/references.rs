@@ -29,7 +29,7 @@ impl Run<'_> {
                             .missing(&Key::namespace(namespace), None, plugin)
                             .is_empty()
                     };
-                    let namespaces = self.kept.routes.keys().filter(lacks);
+                    let namespaces = self.kept.routes.iter().map(|(name, _)| name).filter(lacks);
                     let routes = namespaces
                         .flat_map(|namespace| self.state.of_kind_in(Kind::Route, namespace));
                     found.extend(routes.flat_map(|(route, _)| self.missing(route, None, plugin)));

@@ -90,8 +90,8 @@ impl Kept {
             .flat_map(|all| all.iter())
         {
             if keys.contains(&Key::new(Kind::Service, &**namespace, &**name)) {
-                let services = all.services.entry(namespace.clone()).or_default();
-                services.insert(name.clone(), service.clone());
+                all.services
+                    .update(namespace, |all| all.insert(name.clone(), service.clone()));
             }
         }
         // After a change of another module, the candidate's modules are compiled again: that one has to be the same

@@ -5,7 +5,7 @@ use super::super::ambiguity::Guards;
 use super::super::router::Pattern;
 use super::super::stack::{self, Parts};
 use super::references::ReferencedServices;
-use super::services::has_secret_key;
+use super::services::Lease;
 use super::{Run, secrets};
 use crate::config::PluginUse;
 use crate::resource::pattern::path_regex::has_regex;
@@ -37,6 +37,8 @@ pub(super) struct KeptRoute {
     pub(super) route: Arc<CompiledRoute>,
     /// Known only when the plugins exist, so they are not among the inputs.
     referenced: ReferencedServices,
+    /// The upstreams of its service and of the fallback must not retire while a snapshot has this route.
+    _leases: [Option<Arc<Lease>>; 2],
     /// The consumers that its plugins name.
     pub(super) consumers: Vec<Arc<str>>,
     /// Its paths, if they are valid and one has a regular expression. Other paths are cheap to parse again.
@@ -44,20 +46,25 @@ pub(super) struct KeptRoute {
 }
 
 impl KeptRoute {
-    /// Whether a change of a module, a secret or a collection can affect it.
-    pub(super) fn has_modules_or_secrets(&self) -> bool {
-        let has_env = matches!(&self.stored.spec, Spec::Route(spec) if !spec.module_env.is_empty());
-        let has = |inputs: &Inputs| !inputs.modules.is_empty() || !inputs.secrets.is_empty();
-        // The TLS key of a referenced service may be a secret.
-        has_env || self.inputs.as_ref().is_none_or(has) || !self.referenced.is_empty()
+    pub(super) fn has_modules(&self) -> bool {
+        self.inputs
+            .as_ref()
+            .is_none_or(|inputs| !inputs.modules.is_empty())
+    }
+
+    /// The secrets that it was compiled with.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &Arc<Stored>> {
+        let own = self.inputs.iter().flat_map(|inputs| &inputs.secrets);
+        own.chain(
+            self.referenced
+                .values()
+                .flat_map(|service| &service.secrets),
+        )
     }
 
     /// The services that it was compiled with.
     pub(super) fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
-        let own = self
-            .inputs
-            .iter()
-            .flat_map(|inputs| inputs.service.iter().chain(&inputs.fallback));
+        let own = self.inputs.iter().flat_map(Inputs::services);
         own.chain(self.referenced.values().map(|service| &service.stored))
     }
 }
@@ -71,11 +78,15 @@ pub(super) struct Inputs {
     /// The service that takes over when the circuit of `service` is open.
     pub(super) fallback: Option<Arc<Stored>>,
     pub(super) modules: Vec<Arc<dyn Hooks>>,
-    /// The secrets that plugins and TLS keys on the route may refer to. Empty if none refers to any.
+    /// The secrets that the route, its plugins and its services name.
     secrets: Vec<Arc<Stored>>,
 }
 
 impl Inputs {
+    fn services(&self) -> impl Iterator<Item = &Arc<Stored>> {
+        self.service.iter().chain(&self.fallback)
+    }
+
     /// The plugins of the namespace, the service and the route, in the order of the stack.
     fn plugins(&self) -> impl Iterator<Item = &PluginUse> {
         let places = [
@@ -135,6 +146,7 @@ impl Run<'_> {
             .unwrap_or_else(|| KeptRoute {
                 stored: stored.clone(),
                 inputs: None,
+                _leases: [None, None],
                 route: Arc::new(CompiledRoute::placeholder()),
                 referenced: ReferencedServices::new(),
                 consumers: Vec::new(),
@@ -144,8 +156,9 @@ impl Run<'_> {
             Some(_) => kept.route.info.name.clone(),
             None => key.name.as_str().into(),
         };
-        let of_namespace = self.kept.routes.entry(key.namespace.clone());
-        of_namespace.or_default().insert(name, kept);
+        self.kept
+            .routes
+            .update(&key.namespace, |all| all.insert(name, kept));
     }
 
     fn compiled(
@@ -183,7 +196,7 @@ impl Run<'_> {
             secrets: Vec::new(),
         };
         let inputs = Inputs {
-            secrets: self.secrets_in(&inputs),
+            secrets: self.secrets_in(key, &inputs),
             ..inputs
         };
         let same_generation = self.old.filter(|o| o.generation == self.kept.generation);
@@ -209,7 +222,17 @@ impl Run<'_> {
         let (route, referenced, consumers) =
             self.build_route(key, spec, &paths, &inputs, global)?;
         let is_kept = paths.len() == texts.len() && texts.iter().any(|text| has_regex(text));
+        let lease = |stored: &Option<Arc<Stored>>| {
+            let services = self.kept.services.get(&key.namespace)?;
+            Some(
+                services
+                    .get(&*stored.as_ref()?.spec.key().name)?
+                    .upstream
+                    .clone(),
+            )
+        };
         Some(KeptRoute {
+            _leases: [&inputs.service, &inputs.fallback].map(lease),
             stored: stored.clone(),
             inputs: Some(inputs),
             route,
@@ -242,24 +265,18 @@ impl Run<'_> {
         }
     }
 
-    /// The secrets that the plugins and the services of a route may refer to.
-    fn secrets_in(&self, inputs: &Inputs) -> Vec<Arc<Stored>> {
-        let mentions = |usage: &PluginUse| secrets::mentions(&usage.config);
-        let namespace = &inputs.route.spec.key().namespace;
-        let has_key = |stored: &Arc<Stored>| matches!(&stored.spec, Spec::Service(service) if has_secret_key(service));
-        let mut services = inputs.service.iter().chain(&inputs.fallback);
-        let mut named = match inputs.plugins().any(mentions)
-            || services.any(has_key)
-            || super::env::has_secret(&inputs.route)
-        {
-            true => self.secrets_of(namespace),
-            false => Vec::new(),
-        };
-        // Global plugins use the secrets of namespace `default`.
-        if self.compiler.globals.plugins.iter().any(mentions) {
-            named.extend(self.secrets_of("default"));
+    /// The secrets that a route, its plugins and its services name.
+    fn secrets_in(&self, key: &Key, inputs: &Inputs) -> Vec<Arc<Stored>> {
+        let mut names = secrets::of_plugins(inputs.plugins());
+        for stored in inputs.services().chain([&inputs.route]) {
+            names.extend(secrets::of_resource(stored));
         }
-        named
+        let global = secrets::of_plugins(&self.compiler.globals.plugins);
+        [
+            self.secrets_named(&key.namespace, names),
+            self.secrets_named("default", global),
+        ]
+        .concat()
     }
 
     /// Whether the plugins of a route need the consumers.
@@ -295,7 +312,7 @@ impl Run<'_> {
             let plugin = plugins[at].hooks.name();
             let secret = declared
                 .get(at)
-                .is_none_or(|usage| secrets::mentions(&usage.config));
+                .is_none_or(|usage| !secrets::of_plugins([*usage]).is_empty());
             let consumer = match secret {
                 true => "the consumer in a secret".to_owned(),
                 false => format!("consumer `{name}`"),
@@ -417,9 +434,12 @@ impl Run<'_> {
         let mut info = RouteInfo::default();
         let referenced = self.referenced_services(key, spec.service.as_deref())?;
         if !referenced.is_empty() {
-            let upstreams = referenced
-                .iter()
-                .map(|(name, s)| (name.clone(), [s.upstream.clone(), for_route(&s.upstream)]));
+            let upstreams = referenced.iter().map(|(name, s)| {
+                (
+                    name.clone(),
+                    [Upstream::clone(&s.upstream), for_route(&s.upstream)],
+                )
+            });
             let upstreams: BTreeMap<String, [Upstream; 2]> = upstreams.collect();
             info.referenced_services = Some(Arc::new(upstreams));
         }

@@ -2,8 +2,8 @@
 //! namespace. Error messages omit all texts that contain a secret.
 
 use super::Run;
-use crate::config::join;
-use crate::resource::{Key, Kind, Spec, Stored};
+use crate::config::{PluginUse, join};
+use crate::resource::{EnvValue, Key, Kind, Spec, Stored};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +19,49 @@ pub(super) struct Revealed {
     pub(super) problems: Vec<(String, String)>,
 }
 
-/// Whether a configuration refers to a secret.
-pub(super) fn mentions(config: &Json) -> bool {
-    match config {
-        Json::String(text) => text.contains(OPENS),
-        Json::Array(items) => items.iter().any(mentions),
-        Json::Object(fields) => fields.values().any(mentions),
-        _ => false,
+/// The names of the secrets in a text.
+fn of_text(text: &str) -> impl Iterator<Item = &str> {
+    let references = text.split(OPENS).skip(1);
+    references.filter_map(|rest| Some(rest.split_once('}')?.0))
+}
+
+/// The names of the secrets in the configuration of plugins.
+pub(super) fn of_plugins<'a>(plugins: impl IntoIterator<Item = &'a PluginUse>) -> Vec<&'a str> {
+    let mut open: Vec<_> = plugins.into_iter().map(|usage| &usage.config).collect();
+    let mut names = Vec::new();
+    while let Some(value) = open.pop() {
+        match value {
+            Json::String(text) => names.extend(of_text(text)),
+            Json::Array(items) => open.extend(items),
+            Json::Object(fields) => open.extend(fields.values()),
+            _ => {}
+        }
+    }
+    names
+}
+
+/// The names of the secrets in the TLS key of a service, or in the `env` of a module or a route.
+pub(super) fn of_resource(stored: &Stored) -> Vec<&str> {
+    fn name(value: &EnvValue) -> Option<&str> {
+        match value {
+            EnvValue::Secret(name) => Some(name),
+            _ => None,
+        }
+    }
+    match &stored.spec {
+        Spec::Service(service) => {
+            let key = service
+                .tls
+                .as_ref()
+                .and_then(|tls| tls.client_key.as_deref());
+            of_text(key.unwrap_or_default()).collect()
+        }
+        Spec::Module(module) => module.env.values().filter_map(name).collect(),
+        Spec::Route(route) => {
+            let values = route.module_env.values().flat_map(|env| env.values());
+            values.filter_map(name).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -98,12 +134,10 @@ impl Run<'_> {
         revealed
     }
 
-    /// All secrets of a namespace. Resources that refer to a secret are compiled again when any of them changes.
-    pub(super) fn secrets_of(&self, namespace: &str) -> Vec<Arc<Stored>> {
-        self.state
-            .of_kind_in(Kind::Secret, namespace)
-            .map(|(_, stored)| stored.clone())
-            .collect()
+    /// The secrets with these names, as far as they exist.
+    pub(super) fn secrets_named(&self, namespace: &str, names: Vec<&str>) -> Vec<Arc<Stored>> {
+        let find = |name: &&str| self.state.get(&Key::new(Kind::Secret, namespace, *name));
+        names.iter().filter_map(find).cloned().collect()
     }
 }
 

@@ -8,15 +8,39 @@ use dgate_core::upstream::{Balancing, CookieRules, TlsConfig, UpstreamBuilder};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
+/// An upstream that belongs to a snapshot. Requests hold no lease, so the upstream retires with its last snapshot.
+pub(super) struct Lease {
+    upstream: Upstream,
+    retires: bool,
+}
+
+impl std::ops::Deref for Lease {
+    type Target = Upstream;
+
+    fn deref(&self) -> &Upstream {
+        &self.upstream
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if self.retires {
+            self.upstream.retire();
+        }
+    }
+}
+
 /// A service with its upstream.
 #[derive(Clone)]
 pub(super) struct KeptService {
     pub(super) stored: Arc<Stored>,
     /// The service that takes over when its circuit is open.
     pub(super) fallback: Option<Arc<Stored>>,
-    pub(super) upstream: Upstream,
-    /// The secrets of the namespace, if the TLS key refers to one.
-    secrets: Vec<Arc<Stored>>,
+    pub(super) upstream: Arc<Lease>,
+    /// The secrets that its TLS key names.
+    pub(super) secrets: Vec<Arc<Stored>>,
+    /// The secrets that its plugins name.
+    pub(super) plugin_secrets: Vec<Arc<Stored>>,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -25,12 +49,6 @@ impl KeptService {
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.stored, &other.stored) && secrets::same(&self.secrets, &other.secrets)
     }
-}
-
-/// Whether the TLS key of a service refers to a secret.
-pub(super) fn has_secret_key(spec: &resource::Service) -> bool {
-    let text = spec.tls.as_ref().and_then(|tls| tls.client_key.as_ref());
-    text.is_some_and(|text| secrets::mentions(&Json::String(text.clone())))
 }
 
 /// Warnings about SRV names and slow starts that other settings turn off.
@@ -64,10 +82,7 @@ impl Run<'_> {
         let known = self
             .old
             .and_then(|o| o.services.get(&key.namespace)?.get(&*key.name));
-        let secrets = match has_secret_key(spec) {
-            true => self.secrets_of(&key.namespace),
-            false => Vec::new(),
-        };
+        let secrets = self.secrets_named(&key.namespace, secrets::of_resource(stored));
         let upstream = match known {
             Some(known)
                 if Arc::ptr_eq(&known.stored, stored)
@@ -76,7 +91,14 @@ impl Run<'_> {
             {
                 Some(known.upstream.clone())
             }
-            _ => self.upstream(key, spec, known.map(|known| &known.upstream)),
+            _ => self
+                .upstream(key, spec, known.map(|known| &**known.upstream))
+                .map(|upstream| {
+                    Arc::new(Lease {
+                        upstream,
+                        retires: self.compiler.retires_upstreams,
+                    })
+                }),
         };
         if let Some(upstream) = upstream {
             let kept = KeptService {
@@ -84,14 +106,16 @@ impl Run<'_> {
                 fallback: self.fallback_of(key, stored),
                 upstream,
                 secrets,
+                plugin_secrets: self
+                    .secrets_named(&key.namespace, secrets::of_plugins(&spec.plugins)),
                 warnings: (self.unguarded(key, stored, spec).into_iter())
                     .chain(without_effect(key, spec))
                     .collect(),
             };
-            let of_namespace = self.kept.services.entry(key.namespace.clone());
-            of_namespace
-                .or_default()
-                .insert(key.name.as_str().into(), kept);
+            let name = key.name.as_str().into();
+            self.kept
+                .services
+                .update(&key.namespace, |all| all.insert(name, kept));
         }
     }
 

@@ -1,48 +1,13 @@
-//! Compiles the routers of namespaces and the table of domains.
+//! Compiles the routers of namespaces.
 
-use super::super::certificates::Access;
-use super::super::domain::{DomainPattern, DomainTable};
+use super::super::Table;
 use super::super::router::HostRouter;
-use super::super::{MatchedDomain, Site, Table};
 use super::Run;
-use super::certificates::Made;
 use super::plugin_paths::PluginPaths;
 use super::routes::{KeptRoute, Routes};
 use crate::resource::{Key, Kind, Spec};
 use dgate_core::plugin::{Plugged, Setup};
 use std::sync::Arc;
-
-/// The namespaces of hosts, and the certificates for names.
-pub(super) struct Domains {
-    pub(super) sites: DomainTable<Site>,
-    #[cfg(feature = "tls")]
-    pub(super) certificates: DomainTable<Arc<super::super::certificates::DomainTls>>,
-    /// The TLS requirements for hosts without a domain.
-    pub(super) fallback: Made,
-}
-
-/// If every domain of a namespace requires a client certificate, hosts that reach the namespace without a domain need a
-/// certificate for the first domain. Otherwise, another `Host` header would bypass the requirement.
-fn guard(domains: Vec<Made>) -> Made {
-    let required = |made: &Made| {
-        let auth = made.access.as_ref().and_then(|a| a.client_auth.as_ref());
-        auth.is_some_and(|auth| auth.required)
-    };
-    if !domains.iter().all(required) {
-        return Made::default();
-    }
-    let Some(first) = domains.into_iter().next() else {
-        return Made::default();
-    };
-    let client_auth = first.access.as_ref().and_then(|a| a.client_auth.clone());
-    Made {
-        access: Some(Arc::new(Access {
-            redirect_https: false,
-            client_auth,
-        })),
-        ..first
-    }
-}
 
 #[cfg(feature = "admin")]
 impl super::Kept {
@@ -168,81 +133,5 @@ impl Run<'_> {
             return Vec::new();
         }
         self.first_of(&[globals, uses], [global, &own].concat()).0
-    }
-
-    pub(super) fn domains(&mut self) -> Option<Domains> {
-        let mut all = Vec::new();
-        let mut of_default = Vec::new();
-        #[cfg(feature = "tls")]
-        let mut certificates = Vec::new();
-        for (key, stored) in self.state.of_kind(Kind::Domain) {
-            let Spec::Domain(spec) = &stored.spec else {
-                continue;
-            };
-            self.namespace_of(key);
-            let made = self.certificate(key, stored, spec);
-            if key.namespace == "default" {
-                of_default.push(made.clone());
-            }
-            for (at, text) in spec.patterns.iter().enumerate() {
-                match (
-                    DomainPattern::parse(text),
-                    self.kept.tables.get(&key.namespace),
-                ) {
-                    (Ok(pattern), Some(table)) => {
-                        #[cfg(feature = "tls")]
-                        if let Some(tls) = &made.tls
-                            && tls.served.is_some()
-                        {
-                            let entry = (pattern.clone(), spec.priority, key.path(), tls.clone());
-                            certificates.push(entry);
-                        }
-                        let site = Site {
-                            domain: Some(Box::new(MatchedDomain {
-                                name: spec.name.clone(),
-                                pattern: text.clone(),
-                                priority: spec.priority,
-                            })),
-                            access: made.access.clone(),
-                            #[cfg(feature = "tls")]
-                            tls: made.tls.clone(),
-                            ..Site::of(table.clone())
-                        };
-                        all.push((pattern, spec.priority, key.path(), site));
-                    }
-                    (Err(error), _) => {
-                        self.invalid(key, format!("/patterns/{at}"), error.to_string())
-                    }
-                    // Its routes do not compile, which is reported there.
-                    (Ok(_), None) => {}
-                }
-            }
-        }
-        let sites = self.domain_table(all)?;
-        Some(Domains {
-            sites,
-            // These are some of the entries above, so they have no conflicts.
-            #[cfg(feature = "tls")]
-            certificates: self.domain_table(certificates)?,
-            fallback: guard(of_default),
-        })
-    }
-
-    fn domain_table<T>(
-        &mut self,
-        entries: Vec<(DomainPattern, i32, String, T)>,
-    ) -> Option<DomainTable<T>> {
-        DomainTable::build(entries)
-            .map_err(|conflicts| {
-                for conflict in conflicts {
-                    let key = |path: &str| {
-                        let (namespace, name) = path.split_once('/').unwrap_or(("", path));
-                        Key::new(Kind::Domain, namespace, name)
-                    };
-                    let (key, other) = (key(&conflict.second), key(&conflict.first));
-                    self.conflict(&key, other, "/patterns", conflict.to_string());
-                }
-            })
-            .ok()
     }
 }

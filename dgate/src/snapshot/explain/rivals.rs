@@ -124,10 +124,8 @@ impl<'a> Rivals<'a> {
     /// Adds the routes that would match if the host belonged to their namespace.
     pub(super) fn add_namespaces(&mut self, snapshot: &Snapshot) {
         let mut patterns = HashMap::new();
-        for site in snapshot.domains.values() {
-            if let Some(domain) = &site.domain {
-                patterns.entry(site.namespace()).or_insert(&domain.pattern);
-            }
+        for domain in snapshot.domains.matches.values() {
+            patterns.entry(&domain.namespace).or_insert(&domain.pattern);
         }
         let own = self.table.map(|table| &table.namespace);
         for table in snapshot.kept.tables().filter(|t| Some(&t.namespace) != own) {

@@ -43,6 +43,7 @@ pub(crate) struct Endpoints {
     /// Whether requests wait for the first lookup.
     is_pending: AtomicBool,
     looked_up: Notify,
+    is_retired: AtomicBool,
 }
 
 impl Drop for Endpoints {
@@ -80,6 +81,7 @@ impl Endpoints {
             resolve_again: Arc::default(),
             is_pending: AtomicBool::new(is_pending),
             looked_up: Notify::new(),
+            is_retired: AtomicBool::new(false),
         });
         this.start();
         // Without a runtime, the first request has to start the task.
@@ -100,6 +102,17 @@ impl Endpoints {
                 runtime.spawn(task).abort_handle()
             });
         }
+    }
+
+    /// Ends the health checks, the lookups and the reports, unless another version of the service has the same endpoints.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, Ordering::SeqCst);
+        self.current().retire();
+        self.resolve_again.notify_one();
+    }
+
+    fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::SeqCst)
     }
 
     /// Whether a request has to wait for the [first lookup](Self::first_lookup).
@@ -197,7 +210,10 @@ impl Endpoints {
                     endpoints = next.list.len(),
                     "addresses of a service changed"
                 );
-                self.set.store(Arc::new(next));
+                self.set.swap(Arc::new(next)).retire();
+                if self.is_retired() {
+                    self.current().retire();
+                }
             }
             Err(error) => tracing::warn!(%error, "cannot use the new addresses of a service"),
         }
@@ -213,7 +229,13 @@ async fn follow(weak: Weak<Endpoints>, config: Arc<EndpointsConfig>, again: Arc<
         urls.insert((host, url.is_srv()), url);
     }
     let resolver = &*config.client.resolver;
-    while let Some(mut found) = weak.upgrade().map(|all| all.current().found.clone()) {
+    // Requests may still wait for the first lookup of a retired version.
+    let is_needed = |all: &Arc<Endpoints>| !all.is_retired() || all.is_pending();
+    while let Some(mut found) = weak
+        .upgrade()
+        .filter(is_needed)
+        .map(|all| all.current().found.clone())
+    {
         let (begun, mut changed) = (Instant::now(), resolver.changed());
         let asked: Vec<_> = urls
             .values()

@@ -8,6 +8,7 @@ mod dns;
 mod found;
 mod health;
 mod layer;
+mod listing;
 mod reach;
 mod set;
 mod shares;

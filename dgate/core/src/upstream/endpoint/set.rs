@@ -5,6 +5,7 @@ use super::Endpoint;
 use super::balance::{Balancer, LoadBalancerConfig};
 use super::found::Found;
 use super::health::{HealthConfig, Probe};
+use super::listing::Listing;
 use super::shares;
 use super::state::{EndpointState, StateConfig};
 use super::sticky::Sticky;
@@ -13,6 +14,7 @@ use crate::layer::breaker::BreakerConfig;
 use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::Client;
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// The endpoints of a service at one time.
@@ -31,6 +33,14 @@ pub(super) struct Set {
     pub(super) sticky: Option<Sticky>,
     /// The URLs of the first version that have not been resolved yet. Their first addresses are not new endpoints.
     unresolved: Vec<Target>,
+    listings: Mutex<Vec<Arc<Listing>>>,
+}
+
+impl Set {
+    /// Ends the [listings](Listing) of its endpoints. Open requests can still use them.
+    pub(super) fn retire(&self) {
+        self.listings.lock().clear();
+    }
 }
 
 /// The settings of a service for its endpoints.
@@ -111,7 +121,12 @@ impl EndpointsConfig {
             .filter(|url| is_first(url) && !found.has(url));
         let unresolved = unresolved.cloned().collect();
         let cookie = self.balancing.sticky.as_deref();
+        let listings = list
+            .iter()
+            .zip(&labels)
+            .map(|(endpoint, label)| Listing::new(endpoint, self.names(label)));
         Ok(Set {
+            listings: Mutex::new(listings.collect()),
             has_state: list.iter().any(|e| e.state.is_some()),
             balancer: Balancer::new(&self.balancing, &weights, &labels),
             is_plain: config.slow_start.is_none() && tiers.iter().all(|tier| *tier == 0),

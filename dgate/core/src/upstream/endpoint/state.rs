@@ -10,7 +10,7 @@ use super::warmup::Warmup;
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::layer::breaker::{Breaker, BreakerConfig, BreakerState, Permit};
-use crate::metrics::{self, Names, Seen, SrvSeen, Watched};
+use crate::metrics::{Names, Seen, SrvSeen, Watched};
 use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,18 +76,13 @@ impl EndpointState {
         if !is_watched && warmup.is_none() && record.is_none() {
             return None;
         }
-        let state = Arc::new(Self {
+        Some(Arc::new(Self {
             breaker,
             health,
             load,
             warmup,
             record,
-        });
-        if let Some(names) = names {
-            let watched: Arc<dyn Watched> = state.clone();
-            metrics::watch(names, Arc::downgrade(&watched));
-        }
-        Some(state)
+        }))
     }
 
     /// Whether health checks allow requests.

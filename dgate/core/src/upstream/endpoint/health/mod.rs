@@ -11,7 +11,7 @@ use crate::metrics::Names;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -36,6 +36,8 @@ pub(super) struct Health {
     /// For [`Self::take_outage`].
     had_outage: AtomicBool,
     probe: Probe,
+    /// Active checks pause while this is 0.
+    pub(super) listings: AtomicUsize,
     checking: AtomicBool,
     checks: Mutex<Option<Checks>>,
 }
@@ -51,8 +53,8 @@ impl Drop for Checks {
 }
 
 impl Health {
-    /// Healthy until a check fails. `probe` describes how active checks connect. They start at once inside a tokio
-    /// runtime, otherwise with the first request.
+    /// Healthy until a check fails. `probe` describes how active checks connect. They start with the listing of the
+    /// endpoint inside a tokio runtime, otherwise with the first request.
     ///
     /// `older` has other settings. Its findings stay for the kinds of check that remain, so that a change of a setting
     /// sends no requests to a broken endpoint.
@@ -75,7 +77,7 @@ impl Health {
         // The old settings may have been the mistake, so one success with the new ones is enough.
         let successes = config.active.as_ref().filter(|_| unhealthy);
         let row = successes.map_or(0, |active| i64::from(active.healthy) - 1);
-        let health = Arc::new(Self {
+        Arc::new(Self {
             config,
             names,
             begun: Instant::now(),
@@ -88,11 +90,10 @@ impl Health {
             ),
             had_outage: AtomicBool::new(older.is_some_and(|o| o.had_outage.load(Relaxed))),
             probe,
+            listings: AtomicUsize::new(0),
             checking: AtomicBool::new(false),
             checks: Mutex::new(None),
-        });
-        health.check();
-        health
+        })
     }
 
     pub(super) fn config(&self) -> &HealthConfig {

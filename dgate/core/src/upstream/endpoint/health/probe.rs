@@ -7,7 +7,7 @@ use crate::target::Target;
 use crate::upstream::client::{Client, Outgoing, Peer, Sender, Sent, Transfer};
 use crate::upstream::config::{ConnectionsConfig, Limits};
 use http::{HeaderValue, Request, StatusCode, header};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,6 +44,12 @@ pub(super) async fn run(health: Weak<Health>, active: ActiveConfig, probe: Probe
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        if health
+            .upgrade()
+            .is_some_and(|health| health.listings.load(Relaxed) == 0)
+        {
+            continue;
+        }
         let limit = active.timeout.get();
         let result = match tokio::time::timeout(limit, ask(&probe, &active)).await {
             // The check says nothing about the endpoint.

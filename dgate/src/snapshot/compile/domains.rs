@@ -1,0 +1,147 @@
+//! Compiles the table of domains. It names the namespaces and does not contain their routes, so snapshots share it until
+//! a domain changes.
+
+use super::super::certificates::Access;
+use super::super::domain::{DomainPattern, DomainTable};
+use super::super::{Site, Snapshot};
+use super::certificates::{KeptCertificate, Made};
+use super::{Run, Warning};
+use crate::resource::{Key, Kind, Spec};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// The namespaces of hosts, and the certificates for names.
+#[derive(Default)]
+pub(in crate::snapshot) struct Domains {
+    pub(in crate::snapshot) matches: DomainTable<Arc<MatchedDomain>>,
+    #[cfg(feature = "tls")]
+    pub(in crate::snapshot) certificates: DomainTable<Arc<super::super::certificates::DomainTls>>,
+    /// The TLS requirements for hosts without a domain.
+    pub(super) fallback: Made,
+    pub(super) kept: HashMap<Key, KeptCertificate>,
+    pub(super) warnings: Vec<Warning>,
+}
+
+/// A domain with one of its patterns.
+#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "for explanations"))]
+pub(in crate::snapshot) struct MatchedDomain {
+    pub(in crate::snapshot) namespace: Arc<str>,
+    pub(in crate::snapshot) name: String,
+    pub(in crate::snapshot) pattern: String,
+    pub(in crate::snapshot) priority: i32,
+    /// Its place in the sites of a snapshot.
+    index: usize,
+    made: Made,
+}
+
+impl Snapshot {
+    /// The site of a domain in this snapshot. Its first request creates it.
+    pub(in crate::snapshot) fn site_of(&self, domain: &Arc<MatchedDomain>) -> Option<&Site> {
+        let create = || {
+            let table = self.kept.tables.get(&*domain.namespace)?;
+            Some(Box::new(Site {
+                domain: Some(domain.clone()),
+                ..domain.made.site(table)
+            }))
+        };
+        self.sites.get(domain.index)?.get_or_init(create).as_deref()
+    }
+}
+
+/// If every domain of a namespace requires a client certificate, hosts that reach the namespace without a domain need a
+/// certificate for the first domain. Otherwise, another `Host` header would bypass the requirement.
+fn guard(domains: Vec<Made>) -> Made {
+    let required = |made: &Made| {
+        let auth = made.access.as_ref().and_then(|a| a.client_auth.as_ref());
+        auth.is_some_and(|auth| auth.required)
+    };
+    if !domains.iter().all(required) {
+        return Made::default();
+    }
+    let Some(first) = domains.into_iter().next() else {
+        return Made::default();
+    };
+    let client_auth = first.access.as_ref().and_then(|a| a.client_auth.clone());
+    Made {
+        access: Some(Arc::new(Access {
+            redirect_https: false,
+            client_auth,
+        })),
+        ..first
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn domains(&mut self) -> Option<Domains> {
+        for (key, _) in self.changed(Kind::Domain) {
+            self.namespace_of(key);
+        }
+        let (mut all, mut of_default) = (Vec::new(), Vec::new());
+        let (mut kept, mut warnings) = (HashMap::new(), Vec::new());
+        #[cfg(feature = "tls")]
+        let mut certificates = Vec::new();
+        for (key, stored) in self.state.of_kind(Kind::Domain) {
+            let Spec::Domain(spec) = &stored.spec else {
+                continue;
+            };
+            let mut made = Made::default();
+            if let Some(certificate) = self.certificate(key, stored, spec) {
+                made = certificate.made.clone();
+                warnings.extend_from_slice(&certificate.warnings);
+                kept.insert(key.clone(), certificate);
+            }
+            for (at, text) in spec.patterns.iter().enumerate() {
+                let pattern = match DomainPattern::parse(text) {
+                    Ok(pattern) => pattern,
+                    Err(error) => {
+                        self.invalid(key, format!("/patterns/{at}"), error.to_string());
+                        continue;
+                    }
+                };
+                #[cfg(feature = "tls")]
+                if let Some(tls) = made.tls.as_ref().filter(|tls| tls.served.is_some()) {
+                    certificates.push((pattern.clone(), spec.priority, key.path(), tls.clone()));
+                }
+                let matched = MatchedDomain {
+                    namespace: key.namespace.as_str().into(),
+                    name: spec.name.clone(),
+                    pattern: text.clone(),
+                    priority: spec.priority,
+                    index: all.len(),
+                    made: made.clone(),
+                };
+                all.push((pattern, spec.priority, key.path(), Arc::new(matched)));
+            }
+            if key.namespace == "default" {
+                of_default.push(made);
+            }
+        }
+        Some(Domains {
+            matches: self.domain_table(all)?,
+            // These are some of the entries above, so they have no conflicts.
+            #[cfg(feature = "tls")]
+            certificates: self.domain_table(certificates)?,
+            fallback: guard(of_default),
+            kept,
+            warnings,
+        })
+    }
+
+    fn domain_table<T>(
+        &mut self,
+        entries: Vec<(DomainPattern, i32, String, T)>,
+    ) -> Option<DomainTable<T>> {
+        DomainTable::build(entries)
+            .map_err(|conflicts| {
+                for conflict in conflicts {
+                    let key = |path: &str| {
+                        let (namespace, name) = path.split_once('/').unwrap_or(("", path));
+                        Key::new(Kind::Domain, namespace, name)
+                    };
+                    let (key, other) = (key(&conflict.second), key(&conflict.first));
+                    self.conflict(&key, other, "/patterns", conflict.to_string());
+                }
+            })
+            .ok()
+    }
+}
