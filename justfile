@@ -84,7 +84,7 @@ compare *ARGS:
         --outfile="${CARGO_TARGET_DIR:-target}/compare.mjs"
     @exec node "${CARGO_TARGET_DIR:-target}/compare.mjs" "$@"
 
-# Renew dgate/dist/order.ld, the functions that a release build links next to each other. Run it before a release
+# Renew dgate/dist/order.txt, the functions that a release build links next to each other. Run it before a release
 order:
     VALGRIND_OPTS=--demangle=no just compare --instructions --requests 64
     tests/node/node_modules/.bin/esbuild tests/compare/order.ts --bundle --platform=node --format=esm --log-level=warning \
@@ -177,8 +177,9 @@ api:
     cargo fmt --check --manifest-path tests/api/Cargo.toml
     cargo clippy "${lister[@]}" -- -D warnings
     rm -rf "$target"/doc/dgate*.json "$target/api/lists"
+    # --examples turns on the features of the tests, so the dependencies that clippy has checked are reused.
     RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
-        cargo doc --quiet --workspace --lib --no-deps --locked
+        cargo doc --quiet --workspace --lib --examples --no-deps --locked
     cargo run "${lister[@]}" -- "$target/api/lists" "$target"/doc/dgate{,_core,_macros,_typescript,_plugin_*}.json
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {
@@ -201,7 +202,7 @@ install:
     @just binary
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
     dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" tarball deb program
-    cargo package --workspace --locked --no-verify --allow-dirty --quiet
+    cargo package --workspace --locked --no-verify --allow-dirty --quiet --offline
 
 # Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring, of the dashboard and of generated clients
 [group('verify')]
