@@ -65,9 +65,10 @@ impl Found {
 
     /// Forgets the names that none of these URLs has.
     pub(super) fn keep_only(&mut self, urls: &[(Target, u32)]) {
-        let is_used = |host: &str| urls.iter().any(|(url, _)| url.host() == host);
-        self.addresses.retain(|host, _| is_used(host));
-        self.instances.retain(|host, _| is_used(host));
+        let used: std::collections::HashSet<&str> =
+            urls.iter().map(|(url, _)| url.host()).collect();
+        self.addresses.retain(|host, _| used.contains(&**host));
+        self.instances.retain(|host, _| used.contains(&**host));
     }
 
     /// Takes the result of a lookup.

@@ -15,6 +15,7 @@ use crate::metrics::{EndpointMetrics, Names};
 use crate::target::Target;
 use crate::upstream::client::Client;
 use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// The endpoints of a service at one time.
@@ -32,7 +33,7 @@ pub(super) struct Set {
     pub(super) starts_slowly: bool,
     pub(super) sticky: Option<Sticky>,
     /// The URLs of the first version that have not been resolved yet. Their first addresses are not new endpoints.
-    unresolved: Vec<Target>,
+    unresolved: HashSet<Target>,
     listings: Mutex<Vec<Arc<Listing>>>,
 }
 
@@ -89,15 +90,23 @@ impl EndpointsConfig {
             slow_start: self.balancing.slow_start_time(),
         };
         let (mut list, limits) = (Vec::with_capacity(shares.len()), self.client.limits);
+        let known = older.map_or(&[][..], |older| &older.list);
+        // In reverse, so that the first of equal targets counts.
+        let places: HashMap<_, _> = known
+            .iter()
+            .map(|e| &e.peer.target)
+            .zip(0..known.len())
+            .rev()
+            .collect();
         for (share, label) in shares.into_iter().zip(&labels) {
             let target = share.target;
-            let place = older.and_then(|o| o.list.iter().position(|e| e.peer.target == target));
+            let place = places.get(&target).copied();
             let is_new = older.is_some_and(|older| match place {
                 // It returns from maintenance.
                 Some(at) => share.weight > 0 && !older.balancer.serves(at),
                 None => !older.unresolved.contains(share.url),
             });
-            let mut endpoint = match older.zip(place).map(|(older, at)| &older.list[at]) {
+            let mut endpoint = match place.map(|at| &known[at]) {
                 Some(known) => Endpoint {
                     peer: known.peer.with(target.clone(), limits),
                     ..Endpoint::clone(known)

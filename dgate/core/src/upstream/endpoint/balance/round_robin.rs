@@ -64,6 +64,11 @@ fn gcd(a: u64, b: u64) -> u64 {
 }
 
 fn smooth(weights: &[u64]) -> Vec<u16> {
+    // The same result without the quadratic time.
+    if weights.iter().all(|weight| *weight <= 1) {
+        let serving = (0..weights.len()).filter(|at| weights[*at] == 1);
+        return serving.map(|at| at as u16).collect();
+    }
     let total: i64 = weights.iter().map(|w| *w as i64).sum();
     let mut current = vec![0i64; weights.len()];
     (0..total)
@@ -88,6 +93,7 @@ mod tests {
     #[test]
     fn spreads_requests_by_weight() {
         assert_eq!(smooth(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
+        assert_eq!(smooth(&[1, 0, 1, 1]).repeat(2), smooth(&[2, 0, 2, 2]));
         let turns = RoundRobin::new(&[300, 100]);
         let picks: Vec<_> = (0..8).map(|_| turns.pick(|_| true)).collect();
         assert_eq!(picks.iter().filter(|p| **p == Some(0)).count(), 6);
