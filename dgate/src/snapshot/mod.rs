@@ -37,6 +37,7 @@ use router::Methods;
 use split::Split;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use table::Table;
 
@@ -145,6 +146,7 @@ impl CompiledRoute {
 
     fn public(&self, table: &Table) -> Arc<Route> {
         let create = || {
+            table.has_lent_routes.store(true, Relaxed);
             Arc::new(Route {
                 info: table.info_of(self),
                 pipeline: self.pipeline.clone(),

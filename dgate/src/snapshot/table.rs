@@ -10,6 +10,7 @@ use dgate_core::exchange::RouteInfo;
 use dgate_core::plugin::Plugged;
 use http::{HeaderMap, Method, header};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub(super) struct Table {
     pub(super) namespace: Arc<str>,
@@ -23,6 +24,8 @@ pub(super) struct Table {
     /// The outer layers for these errors.
     pub(super) outer: stack::Outer,
     pub(super) consumers: Option<Arc<ConsumerVersion>>,
+    /// Shared with its compiler.
+    pub(super) has_lent_routes: Arc<AtomicBool>,
 }
 
 /// The parts of a request that decide its route.

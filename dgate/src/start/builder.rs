@@ -390,7 +390,6 @@ impl Builder {
         ledger.begin(time::OffsetDateTime::now_utc());
         let mut compiler = Compiler::new(Arc::new(self.registry), globals.clone())
             .with_upstream_layers(self.upstream_layers.clone());
-        compiler.retires_upstreams = true;
         compiler.plugin_host.folder.clone_from(&self.base);
         compiler.resolvers.set(&config.proxy.resolvers);
         // A program that only builds a gateway may serve HTTPS itself.

@@ -49,6 +49,7 @@ pub(crate) use rollouts::Unfit;
 use routes::Routes;
 use services::KeptService;
 use std::collections::HashSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// The global settings that are compiled into routes.
@@ -69,8 +70,8 @@ pub struct Compiler {
     pub(crate) plugin_host: PluginHost,
     /// The DNS servers of all services.
     pub(crate) resolvers: Arc<Resolvers>,
-    /// Whether an upstream retires with its last snapshot. A program with its own compiler may keep only the routes.
-    pub(crate) retires_upstreams: bool,
+    /// Whether a program has got a [`Route`](super::Route). It may keep that without its snapshot, so no upstream retires.
+    has_lent_routes: Arc<AtomicBool>,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: crate::js::Engine,
@@ -171,7 +172,7 @@ impl Compiler {
             quota: Quota::default(),
             plugin_host: PluginHost::default(),
             resolvers: Arc::default(),
-            retires_upstreams: false,
+            has_lent_routes: Arc::default(),
             generation: 0,
             lacks_tls: false,
             has_proxy_in_front: false,

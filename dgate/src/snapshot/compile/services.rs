@@ -7,11 +7,12 @@ use dgate_core::Upstream;
 use dgate_core::upstream::{Balancing, CookieRules, TlsConfig, UpstreamBuilder};
 use serde_json::Value as Json;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// An upstream that belongs to a snapshot. Requests hold no lease, so the upstream retires with its last snapshot.
 pub(super) struct Lease {
     upstream: Upstream,
-    retires: bool,
+    has_lent_routes: Arc<AtomicBool>,
 }
 
 impl std::ops::Deref for Lease {
@@ -24,7 +25,7 @@ impl std::ops::Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.retires {
+        if !self.has_lent_routes.load(Relaxed) {
             self.upstream.retire();
         }
     }
@@ -96,7 +97,7 @@ impl Run<'_> {
                 .map(|upstream| {
                     Arc::new(Lease {
                         upstream,
-                        retires: self.compiler.retires_upstreams,
+                        has_lent_routes: self.compiler.has_lent_routes.clone(),
                     })
                 }),
         };

@@ -105,6 +105,7 @@ impl Run<'_> {
                         first,
                         outer,
                         consumers,
+                        has_lent_routes: self.compiler.has_lent_routes.clone(),
                     }),
                 );
             }

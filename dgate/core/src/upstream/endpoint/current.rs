@@ -104,7 +104,7 @@ impl Endpoints {
         }
     }
 
-    /// Ends the health checks, the lookups and the reports, unless another version of the service has the same endpoints.
+    /// Ends the lookups, the reports, and the health checks that no other version of the service shares.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::SeqCst);
         self.current().retire();
