@@ -177,9 +177,8 @@ api:
     cargo fmt --check --manifest-path tests/api/Cargo.toml
     cargo clippy "${lister[@]}" -- -D warnings
     rm -rf "$target"/doc/dgate*.json "$target/api/lists"
-    # --examples turns on the features of the tests, so the dependencies that clippy has checked are reused.
     RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
-        cargo doc --quiet --workspace --lib --examples --no-deps --locked
+        cargo doc --quiet --workspace --lib --no-deps --locked
     cargo run "${lister[@]}" -- "$target/api/lists" "$target"/doc/dgate{,_core,_macros,_typescript,_plugin_*}.json
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {
