@@ -7,7 +7,7 @@ use std::env::var;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const LIST: &str = "dist/order.txt";
+const SCRIPT: &str = "dist/order.ld";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -20,24 +20,14 @@ fn main() {
     {
         return;
     }
-    println!("cargo::rerun-if-changed={LIST}");
-    if let Some(argument) = write_script().map(|script| format!("-T{script}"))
-        && can_link(&argument, &flags) == Some(true)
-    {
+    println!("cargo::rerun-if-changed={SCRIPT}");
+    let argument = format!(
+        "-T{}/{SCRIPT}",
+        var("CARGO_MANIFEST_DIR").unwrap_or_default()
+    );
+    if can_link(&argument, &flags) == Some(true) {
         println!("cargo::rustc-link-arg-bins={argument}");
     }
-}
-
-/// Writes the linker script, and returns its path. The first name that matches a function decides its place.
-fn write_script() -> Option<String> {
-    let list = std::fs::read_to_string(LIST).ok()?;
-    let mut script = "SECTIONS { .text.usual : {\n".to_owned();
-    for name in list.lines().filter(|line| !line.starts_with('#')) {
-        script += &format!("*(.text.{name} .text.unlikely.{name})\n");
-    }
-    let path = format!("{}/order.ld", var("OUT_DIR").ok()?);
-    std::fs::write(&path, script + "} } INSERT BEFORE .text;\n").ok()?;
-    Some(path)
 }
 
 /// Whether an empty program links with this argument. GNU ld and lld know such scripts, but gold and mold do not.
