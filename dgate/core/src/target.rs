@@ -60,6 +60,10 @@ impl Hash for Target {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.host.hash(state);
         self.port.hash(state);
+        // The endpoints of a service may differ only in these.
+        if !self.base_path.is_empty() || self.at.is_some() {
+            (&self.base_path, self.at).hash(state);
+        }
     }
 }
 
@@ -419,6 +423,16 @@ impl fmt::Debug for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn paths_and_addresses_of_one_host_have_different_hashes() {
+        use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+        let hash = |target: Target| BuildHasherDefault::<DefaultHasher>::new().hash_one(target);
+        let url = |path: &str| format!("http://a.test{path}").parse::<Target>().unwrap();
+        let at = |last: u8| url("").pinned([127, 0, 0, last].into(), None);
+        assert_ne!(hash(url("/a")), hash(url("/b")));
+        assert_ne!(hash(at(1)), hash(at(2)));
+    }
 
     #[test]
     fn root_equals_the_parsed_url() {
