@@ -502,3 +502,22 @@ async fn the_longest_path_can_be_added_and_deleted() {
     assert!(follower.change(delete(Kind::Route, "deep")));
     assert!(follower.route("a.test", &path).is_none());
 }
+
+#[tokio::test]
+async fn a_route_that_a_program_keeps_still_watches_its_endpoints() {
+    let mut follower = Follower::new(Vec::new()).await;
+    assert!(follower.change(bundle(json!({
+        "services": [{"name": "lent", "urls": ["http://127.0.0.1:1"], "health_check": {"passive": {}}}],
+        "routes": [{"name": "r", "paths": ["/a"], "service": "lent"}],
+    }))));
+    let is_watched = || {
+        dgate_core::metrics::watched()
+            .iter()
+            .any(|(names, _)| &*names[1] == "lent")
+    };
+    let route = follower.route("a.test", "/a").unwrap();
+    drop(follower);
+    assert!(is_watched());
+    drop(route);
+    assert!(!is_watched());
+}
