@@ -8,7 +8,7 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
     just --list --unsorted
 
 # Run all CI checks without changing files; the tests run last
-verify: check-fmt check-docs deny clippy check-fuzz api doctest install node python kubernetes nextest
+verify: check-fmt check-docs deny clippy check-fuzz api doctest overlapped nextest
 
 # Format, and apply the automatic fixes of clippy
 fix:
@@ -177,8 +177,9 @@ api:
     cargo fmt --check --manifest-path tests/api/Cargo.toml
     cargo clippy "${lister[@]}" -- -D warnings
     rm -rf "$target"/doc/dgate*.json "$target/api/lists"
+    # --examples turns on the features of the tests, so the dependencies that clippy has checked are reused.
     RUSTDOC=$PWD/tests/api/rustdoc RUSTDOCFLAGS="-D warnings -Z unstable-options --output-format json" \
-        cargo doc --quiet --workspace --lib --no-deps --locked
+        cargo doc --quiet --workspace --lib --examples --no-deps --locked
     cargo run "${lister[@]}" -- "$target/api/lists" "$target"/doc/dgate{,_core,_macros,_typescript,_plugin_*}.json
     if [ -n "${DGATE_BLESS:-}" ]; then rm -rf tests/golden/api && cp -r "$target/api/lists" tests/golden/api; fi
     diff --recursive --unified=0 --new-file tests/golden/api "$target/api/lists" || {
@@ -195,18 +196,35 @@ rustdoc:
 doctest:
     cargo test --doc --workspace --locked
 
-# Test the training traffic, the packages and the program in the README with an unoptimized build
+# The tests of the binary often wait, so the remaining builds run beside them with the lowest priority.
+[private]
+overlapped: binary
+    #!/usr/bin/env bash
+    set -euo pipefail
+    trap wait EXIT
+    nice -n 19 just --no-deps program build-tests &
+    just --no-deps install node python kubernetes
+    wait $!
+
+[private]
+build-tests:
+    cargo nextest run --workspace --locked --no-run --cargo-quiet
+
+# Build and run the program in the README
 [group('verify')]
-install:
-    @just binary
+program: binary
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" program
+
+# Test the training traffic and the packages with an unoptimized build
+[group('verify')]
+install: binary
     dgate/dist/train "${CARGO_TARGET_DIR:-target}/debug/dgate" 3
-    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" tarball deb program
+    dgate/dist/test "${CARGO_TARGET_DIR:-target}/debug/dgate" tarball deb
     cargo package --workspace --locked --no-verify --allow-dirty --quiet --offline
 
 # Check the TypeScript, and run the tests of the module API, of packages, of logins, of HTTP caches, of monitoring, of the dashboard and of generated clients
 [group('verify')]
-node:
-    @just binary
+node: binary
     npm --prefix tests/node ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node/clients ci --no-audit --no-fund --ignore-scripts
     npm --prefix tests/node run lint
@@ -226,10 +244,9 @@ node:
 
 # Check the Python, and test the protocols with HAProxy, grpcio and aioquic. .ci/run installs them
 [group('verify')]
-python:
+python: binary
     #!/usr/bin/env bash
     set -euo pipefail
-    just binary
     export PYTHONPATH=$PWD/target/ci-tools/python PYTHONDONTWRITEBYTECODE=1
     python3 -m ruff check --no-cache --line-length=120 tests/python
     python3 -m ruff format --check --no-cache --line-length=120 tests/python
@@ -237,8 +254,7 @@ python:
 
 # Test the Helm chart and the compose file. It needs root, and Helm, kube-apiserver and etcd (see .ci/run)
 [group('verify')]
-kubernetes:
-    @just binary
+kubernetes: binary
     DGATE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/dgate") node --test --test-reporter=spec tests/kubernetes
 
 # Run all tests with the limits of CI
