@@ -1,6 +1,8 @@
 //! Parses YAML to a [`Node`] tree, with the core schema of YAML 1.2, anchors, aliases and merge keys
 //! (`<<`). The expansion of aliases is limited.
 
+mod hints;
+
 use std::borrow::Cow;
 use std::collections::HashMap;
 
@@ -95,7 +97,7 @@ impl TreeBuilder<'_> {
         let mut parser = Parser::new_from_str(text);
         while let Some(next) = parser.next_event() {
             let (event, range) = next.map_err(|error| {
-                let detail = format!("invalid YAML: {}", error.info());
+                let detail = hints::describe(error.info());
                 Diagnostic::new("", span_of(error.marker()), detail)
             })?;
             let span = span_of(&range.start);

@@ -146,6 +146,27 @@ fn errors_have_positions() {
 }
 
 #[test]
+fn usual_mistakes_get_a_remedy() {
+    for (text, remedy) in [
+        ("a: [*.example.com]\n", "in quotes"),
+        ("a: [*]\n", "in quotes"),
+        ("a: @file\n", "in quotes"),
+        ("a: [/users/{id}]\n", "brackets in quotes"),
+        ("a: {b: ${X}}\n", "brackets in quotes"),
+        ("a: \"\\d\"\n", "single quotes"),
+        ("a = 1\nb: 2\n", "line above"),
+        ("a: 1\nb:2\nc: 3\n", "space after the colon"),
+        ("a:\n\tb: 1\n", "with spaces"),
+        (" a: 1\n\nb: 2\n", "first key"),
+        ("a:\n  b: 1\n c: 2\n", "check the indentation"),
+        ("a:\n  - 1\n  b: 2\n", "check the indentation"),
+    ] {
+        let errors = parse(text).expect_err(text);
+        assert!(errors[0].detail.contains(remedy), "{text} {errors:?}");
+    }
+}
+
+#[test]
 fn hostile_texts_end_quickly() {
     let mut lol = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
     for i in 1..12 {
