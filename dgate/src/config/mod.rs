@@ -78,6 +78,8 @@ pub(crate) use environment::escape_variables;
 pub use files::Files;
 pub(crate) use files::{place_in, read_source};
 pub use grants::{AdminGrant, AdminRole};
+#[cfg(all(feature = "cli", feature = "js"))]
+pub(crate) use load::load_environment;
 pub(crate) use load::load_with_defaults;
 pub use load::{
     ConfigError, Loaded, Problem, bundle, check, find, load, load_file, looks_like_bundle, read,

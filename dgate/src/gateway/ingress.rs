@@ -259,6 +259,12 @@ fn host_value(authority: &str) -> Option<HeaderValue> {
     })
 }
 
+/// The error while the gateway lacks its routes.
+#[cold]
+pub(super) fn not_ready() -> Error {
+    Error::new(ErrorKind::NotReady).with_header(header::RETRY_AFTER, HeaderValue::from_static("1"))
+}
+
 /// Rejects requests that exceed a limit or are ambiguous. `served`: the request came over a connection. Requests that a
 /// program creates may omit `Host`.
 pub(super) fn check(req: &Request, settings: &Settings, served: bool) -> Result<(), Error> {
@@ -267,6 +273,9 @@ pub(super) fn check(req: &Request, settings: &Settings, served: bool) -> Result<
     let ends =
         |error: Error| error.with_header(header::CONNECTION, HeaderValue::from_static("close"));
     let bad = |why: &str| Err(ends(Error::new(ErrorKind::BadRequest).with_detail(why)));
+    if let Some(why) = &settings.not_ready {
+        return Err(ends(not_ready().with_detail(&**why)));
+    }
     if req.method() == Method::CONNECT {
         return Err(Error::new(ErrorKind::NotImplemented).with_detail("CONNECT is not supported"));
     }

@@ -335,8 +335,7 @@ impl Edge {
                     .get()
                     .is_some_and(|node| node.cluster().lacks_routes()) =>
             {
-                Error::new(ErrorKind::NotReady)
-                    .with_header(http::header::RETRY_AFTER, HeaderValue::from_static("1"))
+                ingress::not_ready()
             }
             Ok(Resolved::MethodNotAllowed(methods)) => wrong_method(&methods),
             Ok(Resolved::NotFound) => no_route(req),

@@ -49,6 +49,8 @@ pub struct Settings {
     pub(super) client_ip_headers: Option<Vec<HeaderName>>,
     /// The port for redirects to HTTPS, if the configuration names one.
     pub(super) public_https_port: Option<u16>,
+    /// Why `dgate dev` has nothing to serve yet. All requests then get 503 with this text.
+    pub(crate) not_ready: Option<Arc<str>>,
     /// The headers for every response that have placeholders. They are not in `response_headers`.
     header_templates: Vec<(HeaderName, Template)>,
     geoip: Option<Arc<Geoip>>,
@@ -108,6 +110,7 @@ impl Settings {
             proxy_protocol: proxy.proxy_protocol.clone(),
             client_ip_headers: Some(client_ip_headers).filter(|names| *names != [FOR]),
             public_https_port: proxy.tls.as_ref().and_then(|tls| tls.public_port),
+            not_ready: None,
             header_templates,
             geoip: None,
             counts_consumers: config.metrics.consumers,

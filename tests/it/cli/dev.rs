@@ -54,6 +54,54 @@ async fn requests_wait_for_the_first_revision() {
     assert_eq!(get(process.admin_addr(), "/readyz").await.status, 200);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_get_the_error_while_there_is_no_revision() {
+    let process = Place::new()
+        .file("hello.ts", "export const = 1;\n")
+        .dev(&[]);
+    let refusal = async || {
+        let answer = get(process.addr(), "/hello/").await;
+        assert_eq!(
+            (answer.status, answer.header("retry-after")),
+            (503, Some("1"))
+        );
+        answer.text()
+    };
+    assert!(refusal().await.contains("hello.ts:1:"));
+    process.place().write("hello.ts", "\nexport const = 1;\n");
+    process.wait_for_line("hello.ts:2:");
+    assert!(refusal().await.contains("hello.ts:2:"));
+    process
+        .place()
+        .write("hello.ts", "export const requestHandler = () => 'hello';\n");
+    process.wait_for_line("route hello");
+    assert_eq!(get(process.addr(), "/hello/").await.text(), "hello");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_do_not_see_errors_that_quote_the_configuration() {
+    let file = "version: 1\nresources: {services: [{name: s, urls: ['http://127.0.0.1:9/?key=${TOKEN}']}]}\n";
+    let process = Place::new()
+        .variable("TOKEN", "sesame")
+        .file("dgate.yaml", file)
+        .dev(&[]);
+    let answer = get(process.addr(), "/").await;
+    assert_eq!(answer.status, 503);
+    assert!(!answer.text().contains("sesame"), "{}", answer.text());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log() {
+    let process = Place::new()
+        .variable("DGATE_PROXY__LIMITS__MAX_URI", "1KiB")
+        .dev(&[]);
+    let long = format!("/{}", "a".repeat(2000));
+    assert_eq!(get(process.addr(), &long).await.status, 414);
+    let admin = format!("http://{}", process.admin_addr());
+    let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+    assert!(log.contains("proxy listens"), "{log}");
+}
+
 #[test]
 fn rejects_upstream_with_a_configuration() {
     let place = Place::new().file("dgate.yaml", "version: 1\n");

@@ -5,7 +5,7 @@ use crate::cli::bundler::{
     Entry, add_inputs, bundle_resources, extension, is_beside, is_test, lines, origin,
 };
 use crate::cli::module::{listed, problem};
-use crate::config::{self, Config, ConfigError, Environment, Files, Loaded, Node, Problem};
+use crate::config::{self, ConfigError, Environment, Loaded, Node, Problem};
 use crate::gateway::StartError;
 use crate::js::{Fault, InFile, compile_alone, read_module, siblings, unnameable};
 use crate::resource::Module;
@@ -39,15 +39,9 @@ pub(super) fn config_file(dir: &Path) -> Option<PathBuf> {
     files.find(|path| path.is_file())
 }
 
-/// A configuration with the default settings and no resources.
-pub(super) fn empty(dir: &Path) -> Loaded {
-    Loaded {
-        config: Config::default(),
-        resources: None,
-        files: Files::new(),
-        source: None,
-        base_dir: dir.to_owned(),
-    }
+/// The configuration of a folder without a file.
+pub(super) fn empty(dir: &Path) -> Result<Loaded, ConfigError> {
+    config::load_environment(dir, &Environment::of_process())
 }
 
 /// Loads a folder.
@@ -98,11 +92,16 @@ fn modules(dir: &Path, upstream: Option<&str>) -> Result<Folder, StartError> {
     let loaded = Loaded {
         resources: Some(Node::from_json(&bundle)),
         files,
-        ..empty(dir)
+        ..empty(dir)?
     };
     let line = |(path, why): (PathBuf, String)| format!("{}: left out: {why}", path.display());
     let left_out = left_out.into_iter().map(line).collect();
     Ok(Folder { loaded, left_out })
+}
+
+/// Whether a file is TypeScript or JavaScript.
+pub(super) fn is_source(path: &Path) -> bool {
+    InFile::ENTRIES.contains(&extension(path))
 }
 
 /// All TypeScript and JavaScript files except tests and type declarations.
@@ -112,7 +111,7 @@ fn sources(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
         let path = entry?.path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let other = name.ends_with(".test") || name.ends_with(".d") || name.starts_with('.');
-        if other || !InFile::ENTRIES.contains(&extension(&path)) || !path.is_file() {
+        if other || !is_source(&path) || !path.is_file() {
             continue;
         }
         // The form that people use.

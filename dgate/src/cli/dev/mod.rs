@@ -9,8 +9,8 @@ mod watch;
 use super::bundler::relocate;
 use super::module::{Texts, report};
 use super::{complain, refused};
-use crate::admin::{Admin, Running};
-use crate::config::{Limit, ListenAddr, Loaded};
+use crate::admin::{Admin, LogRing, Running};
+use crate::config::{ConfigError, Limit, ListenAddr, Loaded};
 use crate::gateway::{DGate, StartError};
 use crate::js::{Engine, Outside, Said};
 use crate::resource::{Key, Kind, Spec, State};
@@ -24,7 +24,11 @@ use folder::Folder;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use watch::Watch;
+
+/// How long requests wait if the first load fails. A build that started at the same time may still write the folder.
+const HOLD: Duration = Duration::from_secs(5);
 
 /// Arguments of `dgate dev`.
 #[derive(clap::Args)]
@@ -80,10 +84,10 @@ impl Dev {
         let mut watch = Watch::new(&self.dir).map_err(StartError::io("watch the folder"))?;
         let loaded = match folder::config_file(&self.dir) {
             Some(_) => self.look(&mut watch)?.loaded,
-            None => self.with_options(folder::empty(&self.dir)),
+            None => self.with_options(folder::empty(&self.dir)?),
         };
-        let _log = logging::init(&loaded.config.log)?;
-        self.serve(program, loaded, signals, watch).await
+        let (_log, lines) = logging::init(&loaded.config.log)?;
+        self.serve(program, loaded, signals, watch, lines).await
     }
 
     /// Loads the folder.
@@ -132,6 +136,7 @@ impl Dev {
         loaded: Loaded,
         mut signals: Signals,
         mut watch: Watch,
+        lines: LogRing,
     ) -> Result<(), StartError> {
         let config = loaded.config;
         let listener = Arc::new(Listener::default());
@@ -160,7 +165,13 @@ impl Dev {
                     loaded.source.as_deref(),
                 );
                 let status = crate::admin::Status::of(&server);
-                Some(admin.held().start_on(&gateway, None, status).await?)
+                Some(
+                    admin
+                        .logs(lines)
+                        .held()
+                        .start_on(&gateway, None, status)
+                        .await?,
+                )
             }
             Limit::None => None,
         };
@@ -182,8 +193,19 @@ impl Dev {
         };
         turn.take(self.look(&mut watch));
         eprintln!("dgate: watching {}", self.dir.display());
-        while changed(&mut signals, &mut watch).await {
-            turn.take(self.look(&mut watch));
+        let watching = async {
+            while changed(&mut signals, &mut watch).await {
+                turn.take(self.look(&mut watch));
+            }
+        };
+        let limit_hold = async {
+            tokio::time::sleep(HOLD).await;
+            server.release();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = watching => {}
+            () = limit_hold => {}
         }
         server.shutdown(gateway.settings().shutdown_timeout).await;
         drop(admin);
@@ -218,6 +240,13 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
+    /// Sends the error to all clients, until a valid folder replaces the settings.
+    fn refuse_requests(&self, error: &StartError) {
+        let mut settings = Arc::unwrap_or_clone(self.gateway.settings());
+        settings.not_ready = Some(for_clients(error).into());
+        self.gateway.set_settings(settings);
+    }
+
     /// Applies the loaded folder, or reports the error.
     fn take(&mut self, folder: Result<Folder, StartError>) {
         if let Ok(Folder { loaded, left_out }) = &folder {
@@ -271,7 +300,8 @@ impl Turn<'_> {
                 let now = match self.serves {
                     true => format!("rejected: revision {} stays active", before.revision()),
                     false => {
-                        "nothing is served yet: requests wait until you fix the error".to_owned()
+                        self.refuse_requests(&error);
+                        "nothing is served yet: requests get 503 until you fix the error".to_owned()
                     }
                 };
                 // Unrelated files are also saved, so the same error is not reported again.
@@ -283,6 +313,21 @@ impl Turn<'_> {
                 }
             }
         }
+    }
+}
+
+/// Clients see only the errors in the files of modules. Others may quote the configuration, with its variables.
+fn for_clients(error: &StartError) -> String {
+    match error {
+        StartError::Config(ConfigError::Invalid { problems, .. })
+            if problems
+                .iter()
+                .all(|problem| problem.file.as_deref().is_some_and(folder::is_source)) =>
+        {
+            error.to_string()
+        }
+        _ => "the folder has an error: `dgate status` and the output of `dgate dev` show it"
+            .to_owned(),
     }
 }
 

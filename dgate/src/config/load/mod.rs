@@ -141,6 +141,13 @@ pub fn load_file(path: &Path, env: &Environment) -> Result<Loaded, ConfigError> 
     finish(read(path)?, Some(path), base_dir(path), env, true)
 }
 
+/// The defaults, with overrides from the environment. Relative paths start at `base`.
+#[cfg(all(feature = "cli", feature = "js"))]
+pub(crate) fn load_environment(base: &Path, env: &Environment) -> Result<Loaded, ConfigError> {
+    let tree = Node::from_json(&serde_json::json!({ "version": 1 }));
+    finish(tree, None, not_empty(base), env, true)
+}
+
 /// Validates a tree from [`read`] without overrides, because the file must be valid on its own.
 ///
 /// # Errors
