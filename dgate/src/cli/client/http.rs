@@ -72,7 +72,7 @@ pub(in crate::cli) struct Connection {
     key: Option<String>,
     /// Trust the certificates in this PEM file instead of the system's
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
-    ca_cert: Option<PathBuf>,
+    pub(super) ca_cert: Option<PathBuf>,
 }
 
 /// The Admin API of one gateway.
@@ -230,27 +230,36 @@ fn base(admin: &str) -> Result<String, Failure> {
 
 /// The settings for HTTPS.
 pub(in crate::cli) fn tls(ca_cert: Option<&Path>, verifies: bool) -> Result<TlsConfig, Failure> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = TlsConfig::builder()
-        .root_certs(roots(ca_cert)?)
-        .disable_verification(!verifies)
-        .unversioned_rustls_crypto_provider(provider);
-    Ok(tls.build())
+    let roots = ca_cert.map_or_else(|| Ok(system_roots()), roots_in)?;
+    Ok(tls_with(roots, verifies))
 }
 
-/// The root certificates for verifying servers.
-fn roots(ca_cert: Option<&Path>) -> Result<RootCerts, Failure> {
-    let owned = |der: &[u8]| Certificate::from_der(der).to_owned();
-    let Some(path) = ca_cert else {
-        let found = rustls_native_certs::load_native_certs().certs;
-        return Ok(found.iter().map(|cert| owned(cert)).into());
-    };
+pub(super) fn tls_with(roots: Vec<Certificate<'static>>, verifies: bool) -> TlsConfig {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    TlsConfig::builder()
+        .root_certs(RootCerts::from(roots))
+        .disable_verification(!verifies)
+        .unversioned_rustls_crypto_provider(provider)
+        .build()
+}
+
+fn owned(der: &[u8]) -> Certificate<'static> {
+    Certificate::from_der(der).to_owned()
+}
+
+pub(super) fn system_roots() -> Vec<Certificate<'static>> {
+    let found = rustls_native_certs::load_native_certs().certs;
+    found.iter().map(|cert| owned(cert)).collect()
+}
+
+/// The certificates of `--ca-cert`.
+pub(super) fn roots_in(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
     let what = format!("--ca-cert {}", path.display());
     let hint = "use a PEM file with the certificate of the authority that signed the Admin API's certificate";
     let text = crate::config::text::read_bytes(path).map_err(|e| Failure::new(&what, e, hint))?;
     let certs =
         pem::certificates(&text).map_err(|e| Failure::new(&what, format!("it {e}"), hint))?;
-    Ok(certs.iter().map(|cert| owned(cert)).into())
+    Ok(certs.iter().map(|cert| owned(cert)).collect())
 }
 
 impl Api {

@@ -71,7 +71,8 @@ impl Explain {
         let mut timings = String::new();
         if self.send {
             let token = token(&api, Some("1m"))?;
-            let sent = send::send(&question, header_of(&token), self.insecure)?;
+            let ca_cert = self.client.connection.ca_cert.as_deref();
+            let sent = send::send(&question, header_of(&token), ca_cert, self.insecure)?;
             timings = sent.text();
             if let Some(fields) = explanation.as_object_mut() {
                 fields.insert("sent".to_owned(), json!(sent));

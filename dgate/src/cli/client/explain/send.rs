@@ -1,13 +1,16 @@
 //! `dgate explain --send`: sends the request with a debug token, and reads `Server-Timing` from the response.
 
 use super::super::failure::Failure;
+use super::super::http::{roots_in, system_roots, tls_with};
 use super::super::output::harmless;
 use super::super::table::Table;
 use crate::admin::messages::Explain;
+use http::Uri;
 use serde::Serialize;
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 
 const CONNECT: Duration = Duration::from_secs(10);
 /// Time limit until the response starts. It is above the default of `timeouts.request`, so that a 504 is seen.
@@ -50,6 +53,7 @@ pub(super) fn check(question: &Explain) -> Result<(), Failure> {
 pub(super) fn send(
     question: &Explain,
     token: (&str, &str),
+    ca_cert: Option<&Path>,
     insecure: bool,
 ) -> Result<Sent, Failure> {
     let url = question.url.trim().split('#').next().unwrap_or_default();
@@ -77,9 +81,9 @@ pub(super) fn send(
         )
     })?;
     let is_https = request.uri().scheme_str() == Some("https");
-    let response = agent(is_https, insecure).run(request).map_err(|error| {
+    let response = agent(is_https, ca_cert, insecure)?.run(request).map_err(|error| {
         let hint = match is_https {
-            true => "is the gateway at the address of the URL? --insecure accepts a certificate that the system does not trust",
+            true => "is the gateway at the address of the URL? --ca-cert or --insecure accepts a certificate that the system does not trust",
             false => "is the gateway at the address of the URL? Otherwise use its address, and -H 'host: NAME'",
         };
         Failure::new("--send", error, hint)
@@ -104,7 +108,7 @@ pub(super) fn send(
     })
 }
 
-fn agent(is_https: bool, insecure: bool) -> ureq::Agent {
+fn agent(is_https: bool, ca_cert: Option<&Path>, insecure: bool) -> Result<ureq::Agent, Failure> {
     let mut config = ureq::Agent::config_builder()
         .http_status_as_error(false)
         // A redirect or a proxy would get the token too.
@@ -118,19 +122,44 @@ fn agent(is_https: bool, insecure: bool) -> ureq::Agent {
         .timeout_connect(Some(CONNECT))
         .timeout_recv_response(Some(RESPONSE));
     if is_https {
-        let found = rustls_native_certs::load_native_certs().certs;
-        let roots: RootCerts = (found
-            .iter()
-            .map(|der| Certificate::from_der(der).to_owned()))
-        .into();
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = TlsConfig::builder()
-            .root_certs(roots)
-            .disable_verification(insecure)
-            .unversioned_rustls_crypto_provider(provider);
-        config = config.tls_config(tls.build());
+        // Both, because the file may be meant for the Admin API only.
+        let mut roots = system_roots();
+        if let Some(path) = ca_cert {
+            roots.extend(roots_in(path)?);
+        }
+        config = config.tls_config(tls_with(roots, !insecure));
     }
-    config.build().new_agent()
+    Ok(ureq::Agent::with_parts(
+        config.build(),
+        DefaultConnector::default(),
+        LocalNames,
+    ))
+}
+
+/// Resolves the names below `localhost` like `localhost`, as browsers and curl do.
+#[derive(Debug)]
+struct LocalNames;
+
+impl Resolver for LocalNames {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        config: &ureq::config::Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        let local = || {
+            uri.host()
+                .filter(|host| host.to_ascii_lowercase().ends_with(".localhost"))?;
+            let port = uri
+                .port()
+                .map(|port| format!(":{port}"))
+                .unwrap_or_default();
+            format!("{}://localhost{port}", uri.scheme()?)
+                .parse::<Uri>()
+                .ok()
+        };
+        DefaultResolver::default().resolve(local().as_ref().unwrap_or(uri), config, timeout)
+    }
 }
 
 /// Splits a list outside of quotes.
