@@ -141,6 +141,9 @@ struct Serve {
     demo: bool,
     /// Serve this host name over HTTPS on port 443, with a certificate from Let's Encrypt, whose terms you accept; port 80
     /// redirects. NAME:PORT sets another port. Can be repeated
+    ///
+    /// Names such as localhost, app.localhost and app.test get a local certificate, which `dgate certificate show NAME` prints.
+    /// The domain, its service and its route are stored as app/app.
     #[arg(
         long,
         value_name = "NAME",

@@ -1,8 +1,12 @@
-//! The log records of a change.
+//! The log records of a change, and of the stored resources at the start.
 
 use super::Applied;
-use crate::resource::Kind;
-use crate::snapshot::Warning;
+use crate::resource::{Kind, State};
+use crate::snapshot::{Snapshot, Warning};
+use std::collections::BTreeSet;
+
+/// Maximum number of warnings about stored resources in the log.
+const STORED_WARNINGS: usize = 100;
 
 /// Logs a change of the configuration and its warnings.
 pub(super) fn applied(applied: &Applied, author: &str) {
@@ -20,14 +24,41 @@ pub(super) fn applied(applied: &Applied, author: &str) {
         let (namespace, kind, name) = (&key.namespace, key.kind, &key.name);
         tracing::warn!(namespace, %kind, name, %detail, "a resource was not deleted");
     }
-    for Warning { key, detail, .. } in compiled {
+    possible_errors(compiled);
+}
+
+/// Logs the warnings about the resources that were written up to a revision.
+pub(super) fn stored(snapshot: &Snapshot, state: &State, revision: u64) {
+    // The writer logs these for its first snapshot.
+    let hookless = snapshot.hookless(None).iter();
+    let logged: BTreeSet<_> = hookless
+        .map(|h| (&h.warning.key, &h.warning.detail))
+        .collect();
+    let mut warnings = snapshot.warnings().filter(|Warning { key, detail }| {
+        state
+            .get(key)
+            .is_some_and(|stored| stored.revision <= revision)
+            && !logged.contains(&(key, detail))
+    });
+    possible_errors(warnings.by_ref().take(STORED_WARNINGS));
+    let count = warnings.count();
+    if count > 0 {
+        tracing::warn!(
+            count,
+            "further warnings about stored resources are not shown"
+        );
+    }
+}
+
+pub(super) fn possible_errors<'a>(warnings: impl IntoIterator<Item = &'a Warning>) {
+    for Warning { key, detail, .. } in warnings {
         let (namespace, name) = (&key.namespace, &key.name);
         match key.kind {
             Kind::Module => {
                 tracing::warn!(namespace, module = name, %detail, "possible error in a module");
             }
             Kind::Domain => {
-                tracing::warn!(namespace, domain = name, %detail, "possible error in a certificate");
+                tracing::warn!(namespace, domain = name, %detail, "possible error in a domain");
             }
             Kind::Route => {
                 tracing::warn!(namespace, route = name, %detail, "possible error in a route");

@@ -247,6 +247,12 @@ impl Control {
         Ok(())
     }
 
+    /// Logs the warnings about the resources that the storage had at this revision. They may depend on settings that have
+    /// changed since the resources were written.
+    pub(crate) fn warn_of_stored(&self, revision: u64) {
+        log::stored(&self.snapshot().load(), &self.state(), revision);
+    }
+
     /// The state after the last durable commit.
     pub fn state(&self) -> Arc<State> {
         self.ledger.published()

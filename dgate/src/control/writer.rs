@@ -196,10 +196,7 @@ impl Writer {
         self.compiled = snapshot;
         if !std::mem::replace(&mut self.has_compiled, true) {
             // No changeset names the stored routes.
-            for hookless in self.compiled.hookless(None) {
-                let Warning { key, detail } = &hookless.warning;
-                tracing::warn!(namespace = key.namespace, route = key.name, %detail, "possible error in a route");
-            }
+            super::log::possible_errors(self.compiled.hookless(None).iter().map(|h| &h.warning));
         }
     }
 

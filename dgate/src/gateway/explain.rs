@@ -68,7 +68,7 @@ impl DGate {
         }
         if conn.tls.is_some() && !edge.https.is_served() {
             report.notes.push(
-                "this gateway has no HTTPS listener: if a proxy ends TLS, explain the `http://` URL with its address and `x-forwarded-proto: https`".to_owned(),
+                "this gateway has no HTTPS listener: start it with `proxy.tls` or `--domain`. If a proxy ends TLS, explain the `http://` URL with its address and `x-forwarded-proto: https`".to_owned(),
             );
         }
         if let Some(auth) = conn.tls.as_ref().and_then(|tls| tls.client_auth.clone()) {
@@ -102,6 +102,10 @@ impl DGate {
             Some(Ok(Some(redirect))) => {
                 if let Some(Ok(response)) = redirect.answer_in(ctx, req).now_or_never() {
                     report.redirect(&response, "`redirect_https` of the domain");
+                }
+                if snapshot.lacks_https() {
+                    let note = "this gateway has no HTTPS listener: start it with `proxy.tls` or `--domain`, or change or delete the domain";
+                    report.notes.push(note.to_owned());
                 }
             }
             Some(Ok(None)) | None => {

@@ -214,6 +214,12 @@ impl Snapshot {
         self.kept.warnings()
     }
 
+    /// Whether neither this gateway nor a trusted proxy serves the target of `redirect_https`.
+    #[cfg(feature = "admin")]
+    pub(crate) fn lacks_https(&self) -> bool {
+        self.kept.lacks_https
+    }
+
     /// Warnings about the candidate of a rollout, or else about the live version.
     pub(crate) fn warnings_of(&self, rollout: Option<u64>) -> impl Iterator<Item = &Warning> {
         self.kept_of(rollout).warnings()

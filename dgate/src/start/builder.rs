@@ -436,6 +436,7 @@ impl Builder {
             return Err(StartError::Routes(wrong));
         }
         let control = Control::unserved(compiler, ledger);
+        let opened = control.state().revision();
         let resources = self
             .resources
             .or_else(|| config.resources.as_ref().map(Node::from_json));
@@ -480,6 +481,7 @@ impl Builder {
             }
             control.keep_serving(rejection);
         }
+        control.warn_of_stored(opened);
         let gateway = DGate::new(settings, control, &self.layers);
         if config.cluster.is_none() {
             gateway.control().supervise_rollouts();

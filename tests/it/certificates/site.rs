@@ -78,6 +78,11 @@ async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes()
         .kill()
         .variable("DGATE_PROXY__LISTEN", "127.0.0.1:0")
         .serve(&[]);
+    without_flags.wait_for_line("no HTTPS listener for `redirect_https`");
+    let explained = dgate(&without_flags, &["explain", "http://localhost/"]).stdout;
+    assert!(explained.contains("no HTTPS listener"), "{explained}");
+    let status = dgate(&without_flags, &["status"]).stdout;
+    assert!(status.contains("1 domain redirects to HTTPS"), "{status}");
     let process = local(
         without_flags.kill().variable("DGATE_PROXY__LISTEN", ""),
         &second,
@@ -92,6 +97,43 @@ async fn localhost_gets_a_local_certificate_that_stays_and_so_do_later_changes()
             .stdout
             .contains(&second.url())
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_sends_to_a_local_name_with_its_certificate() {
+    let upstream = TestUpstream::echo();
+    let process = place().serve(&[
+        "--domain",
+        "blog.localhost:0",
+        "--upstream",
+        &upstream.url(),
+    ]);
+    let pem = dgate(&process, &["certificate", "show", "blog.localhost"]).stdout;
+    process.place().write("blog.pem", &pem);
+    let url = format!("https://blog.localhost:{}/", process.addr().port());
+    let sent = dgate(
+        &process,
+        &["explain", "--send", "--ca-cert", "blog.pem", &url],
+    )
+    .stdout;
+    assert!(sent.contains("Sent: status 200"), "{sent}");
+    assert!(
+        dgate(&process, &["status"])
+            .stdout
+            .starts_with("All is well")
+    );
+}
+
+#[tokio::test]
+async fn a_wildcard_below_a_top_level_name_gets_a_warning() {
+    let process = local(place(), &TestUpstream::echo());
+    for (patterns, warns) in [
+        ("patterns=*.localhost", true),
+        ("patterns=*.dev.localhost", false),
+    ] {
+        let said = dgate(&process, &["put", "domain", "app/all", patterns]).stderr;
+        assert_eq!(said.contains("most clients reject"), warns, "{said}");
+    }
 }
 
 #[tokio::test]

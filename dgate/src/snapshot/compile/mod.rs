@@ -153,6 +153,8 @@ pub(super) struct Kept {
     plugins: KeptPlugins,
     /// Only for the resources that have warnings.
     unlikely: SharedMap<Key, Vec<Warning>>,
+    /// Whether nothing is known to serve the target of `redirect_https`.
+    pub(super) lacks_https: bool,
     /// The notices about the hosts and paths of routes.
     unreachable: SharedMap<Key, Vec<(Warning, String)>>,
     /// The warnings with a JSON pointer in their resource.

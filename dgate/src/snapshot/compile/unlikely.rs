@@ -15,6 +15,7 @@ const JOINED: &str = "in YAML, indent the items of a list equally";
 impl Run<'_> {
     /// Updates the warnings about the global plugins and the changed resources.
     pub(super) fn unlikely(&mut self) {
+        self.kept.lacks_https = lacks_https(self.compiler);
         let mut set = |key: &Key, details: Vec<String>| {
             let warning = |detail| Warning {
                 key: key.clone(),
@@ -39,6 +40,10 @@ impl Run<'_> {
             set(key, details);
         }
     }
+}
+
+fn lacks_https(compiler: &Compiler) -> bool {
+    compiler.lacks_tls && !compiler.has_proxy_in_front
 }
 
 fn resource(compiler: &Compiler, spec: &Spec, found: &mut Vec<String>) {
@@ -86,42 +91,40 @@ fn domain(compiler: &Compiler, domain: &Domain, found: &mut Vec<String>) {
         ("`mtls`", domain.mtls.is_some()),
         (
             "`redirect_https`",
-            domain.redirect_https && !compiler.has_proxy_in_front,
+            domain.redirect_https && lacks_https(compiler),
         ),
     ];
     let fields = needs_tls.iter().filter(|(_, is_set)| *is_set);
     let fields: Vec<_> = fields.map(|(field, _)| *field).collect();
     if !fields.is_empty() {
         found.push(format!(
-            "the gateway has no HTTPS listener for {}: add `proxy: {{ tls: {{ listen: \":443\" }} }}` to the \
-             configuration file, and restart `dgate serve`",
+            "the gateway has no HTTPS listener for {}: restart `dgate serve` with `--domain`, or with \
+             `proxy: {{ tls: {{ listen: \":443\" }} }}` in the configuration file. For plain HTTP, change or delete the domain",
             fields.join(" and ")
         ));
     }
 }
 
-/// Warnings about the host patterns that `proxy.tls.acme` leaves out.
+/// Warnings about the host patterns that get no usable certificate from `proxy.tls.acme`.
 fn without_certificate(patterns: &[String]) -> impl Iterator<Item = String> {
-    let is_left_out = |text: &&String| {
-        DomainPattern::parse(text).is_ok_and(|pattern| !pattern.is_certificate_name())
-    };
-    patterns.iter().filter(is_left_out).map(|text| {
-        format!("`{text}` gets no automatic certificate: that needs a name such as `example.com` or `*.example.com`")
+    patterns.iter().filter_map(|text| {
+        let pattern = DomainPattern::parse(text).ok()?;
+        if !pattern.is_certificate_name() {
+            return Some(format!("`{text}` gets no automatic certificate: that needs a name such as `example.com` or `*.example.com`"));
+        }
+        let top = pattern.as_str().strip_prefix("*.").filter(|rest| !rest.contains('.'))?;
+        Some(format!("most clients reject a certificate for `{text}`: list the names, or use `*.dev.{top}`"))
     })
 }
 
 fn service(service: &Service, found: &mut Vec<String>) {
     plugins(&service.plugins, found);
     let urls = || service.urls.iter().map(|endpoint| endpoint.url());
-    for url in urls().filter(|url| url.contains(",http://") || url.contains(",https://")) {
-        // Its user and its query may be secret.
-        let shown = url
-            .rsplit('@')
-            .next()
-            .and_then(|end| end.split('?').next())
-            .unwrap_or_default();
+    let is_joined = |url: &str| url.contains(",http://") || url.contains(",https://");
+    // Parts of a URL may be secret, so it is not shown.
+    for (_, number) in urls().zip(1..).filter(|(url, _)| is_joined(url)) {
         found.push(format!(
-            "the URL with `{shown}` is one endpoint: write each URL as an item of the list"
+            "item {number} of `urls` is one endpoint: write each URL as an item of the list"
         ));
     }
     for target in urls().filter_map(|url| url.parse::<dgate_core::Target>().ok()) {

@@ -222,7 +222,7 @@ async fn a_refused_reload_shows_with_its_cause_until_the_next_one_succeeds() {
     let detail = status["problems"][0]["detail"].as_str().unwrap();
     assert!(detail.contains("<b>") && detail.chars().count() <= 2001);
     let text = does(&client(&process), &["status"]);
-    assert!(text.starts_with("1 problem: the configuration file was refused\n"));
+    assert!(text.starts_with("1 problem: the configuration was refused\n"));
     assert!(text.contains("<b>") && !text.contains('\u{1b}'), "{text}");
     process.reload(json!({}));
     until(&process, "status", "/health", "ok").await;

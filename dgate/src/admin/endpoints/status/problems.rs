@@ -7,6 +7,7 @@ use crate::admin::messages::{
     CertificateAlert, EndpointDown, OpenCircuit, RolloutSummary, RouteFigures, Shortened,
     StatusProblem,
 };
+use crate::resource::Key;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) const ERROR: &str = "error";
@@ -51,7 +52,7 @@ pub(super) fn of_configuration(shared: &Shared) -> Found {
         return problem(ERROR, "configuration", &summary, Some(stale.to_string()));
     }
     let cause = shared.status.reload.lock().clone()?;
-    let summary = "the configuration file was refused";
+    let summary = "the configuration was refused";
     problem(ERROR, "configuration", summary, Some(cause))
 }
 
@@ -95,6 +96,17 @@ pub(super) fn of_traffic(broken: &Shortened<RouteFigures>) -> Found {
         figures.errors, figures.requests
     );
     problem(ERROR, "traffic", &summary, Some(detail))
+}
+
+/// Only a warning, because another program may serve HTTPS.
+pub(super) fn of_redirects(domains: &[Key]) -> Found {
+    let count = counted(domains.len(), "domain redirects", "domains redirect")?;
+    let summary = format!("{count} to HTTPS, but the gateway has no HTTPS listener");
+    let detail = format!(
+        "start the gateway with `proxy.tls` or `--domain`, or change or delete {}",
+        domains.first()?
+    );
+    problem(WARNING, "configuration", &summary, Some(detail))
 }
 
 pub(super) fn of_endpoints(down: &[EndpointDown]) -> Found {

@@ -5,7 +5,7 @@ use crate::admin::Shared;
 use crate::admin::auth::Caller;
 use crate::admin::messages::{EndpointDown, OpenCircuit, ResourceCounts};
 use crate::admin::status::Survey;
-use crate::resource::{Kind, State};
+use crate::resource::{Key, Kind, Spec, State};
 use dgate_core::metrics::{Names, Seen, unreachable_endpoints, unresolved_hosts, watched};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +42,7 @@ fn make(shared: &Shared, state: &State, caller: &Caller) -> Arc<Survey> {
     #[cfg(not(feature = "tls"))]
     let certificates = Vec::new();
     let found = [
+        problems::of_redirects(&lost_redirects(shared, state, caller)),
         problems::of_endpoints(&endpoints),
         problems::of_circuits(&circuits),
         problems::of_certificates(&certificates),
@@ -60,6 +61,17 @@ fn make(shared: &Shared, state: &State, caller: &Caller) -> Arc<Survey> {
         certificates: shortened(certificates),
         problems: found.into_iter().flatten().collect(),
     })
+}
+
+/// The domains that redirect to HTTPS although nothing serves it.
+fn lost_redirects(shared: &Shared, state: &State, caller: &Caller) -> Vec<Key> {
+    if !shared.gateway.control().snapshot().load().lacks_https() {
+        return Vec::new();
+    }
+    let redirects = |spec: &Spec| matches!(spec, Spec::Domain(domain) if domain.redirect_https);
+    let domains = state.of_kind(Kind::Domain);
+    let lost = domains.filter(|(key, stored)| caller.sees(key) && redirects(&stored.spec));
+    lost.map(|(key, _)| key.clone()).collect()
 }
 
 /// In alphabetical order. An endpoint with several states has that of its health checks.
