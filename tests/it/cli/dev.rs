@@ -98,8 +98,11 @@ async fn a_folder_without_a_file_has_the_settings_of_the_environment_and_a_log()
     let long = format!("/{}", "a".repeat(2000));
     assert_eq!(get(process.addr(), &long).await.status, 414);
     let admin = format!("http://{}", process.admin_addr());
-    let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
-    assert!(log.contains("proxy listens"), "{log}");
+    poll_until(PATIENCE, "the request in the log", async || {
+        let log = ends(process.place().run(&["logs", "--admin", &admin]), 0).stdout;
+        log.contains("GET localhost/aaa")
+    })
+    .await;
 }
 
 #[test]
